@@ -44,7 +44,7 @@ class Etcd:
     def __init__(self, config: ArbiterConfig, step_s: float = STEP_S) -> None:
         self._config = config
         self._step_s = step_s
-        self._first = 0  # index of the member that answered last
+        self._member_index = 0  # index of the member that answered last
         self._connection: http.client.HTTPConnection | None = None
         self._lease = ""
         self._server_certificate = b""
@@ -65,27 +65,27 @@ class Etcd:
 
         :raises NoAnswer: the outcome is unknown.
         """
-        if not self._lease or not self._kept_alive(ttl_s):
-            reply = self._ask("/v3/lease/grant", {"TTL": str(ttl_s)})
-            if _number(reply.get("TTL")) < ttl_s:
+        if not self._lease or not self._renew_lease(ttl_s):
+            reply = self._request("/v3/lease/grant", {"TTL": str(ttl_s)})
+            if _parse_integer(reply.get("TTL")) < ttl_s:
                 raise NoAnswer(Sentence("etcd granted a shorter lease than requested"))
-            self._lease = str(_number(reply.get("ID")))
-        name = _base64(key)
-        value = _base64(owner)
-        mine = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
-        leased = {"key": name, "target": "LEASE", "result": "EQUAL", "lease": self._lease}
-        absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
+            self._lease = str(_parse_integer(reply.get("ID")))
+        name = _encode_base64(key)
+        value = _encode_base64(owner)
+        is_owner = {"key": name, "target": "VALUE", "result": "EQUAL", "value": value}
+        has_lease = {"key": name, "target": "LEASE", "result": "EQUAL", "lease": self._lease}
+        is_absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
         put = {"request_put": {"key": name, "value": value, "lease": self._lease}}
-        look = {"request_range": {"key": name}}
+        read_key = {"request_range": {"key": name}}
         # The owner keeps the key when its lease is replaced. An up-to-date key is not rewritten.
-        taken = {"compare": [absent], "success": [put], "failure": [look]}
-        renewed = {"compare": [mine], "success": [put], "failure": [{"request_txn": taken}]}
-        reply = self._ask(
+        acquire = {"compare": [is_absent], "success": [put], "failure": [read_key]}
+        renew = {"compare": [is_owner], "success": [put], "failure": [{"request_txn": acquire}]}
+        reply = self._request(
             "/v3/kv/txn",
             {
-                "compare": [mine, leased],
-                "success": [look],
-                "failure": [{"request_txn": renewed}],
+                "compare": [is_owner, has_lease],
+                "success": [read_key],
+                "failure": [{"request_txn": renew}],
             },
         )
         for _ in range(3):  # either a nested transaction succeeded, or the innermost shows the other owner
@@ -95,8 +95,8 @@ class Etcd:
             inner = answers[0] if isinstance(answers, list) and len(answers) == 1 else None
             if not isinstance(inner, dict):
                 break
-            if isinstance(found := inner.get("response_range"), dict):
-                if isinstance(kvs := found.get("kvs"), list) and len(kvs) == 1:
+            if isinstance(range_reply := inner.get("response_range"), dict):
+                if isinstance(kvs := range_reply.get("kvs"), list) and len(kvs) == 1:
                     return False
                 break
             reply = inner["response_txn"] if isinstance(inner.get("response_txn"), dict) else {}
@@ -110,14 +110,14 @@ class Etcd:
         lease = self._lease
         self._lease = ""
         if lease:
-            self._ask("/v3/lease/revoke", {"ID": lease})
+            self._request("/v3/lease/revoke", {"ID": lease})
 
     def look(self) -> None:
         """Probe etcd with a quorum read.
 
         :raises NoAnswer: it is unavailable.
         """
-        reply = self._ask("/v3/kv/range", {"key": _base64(PROBE_KEY), "limit": "1"})
+        reply = self._request("/v3/kv/range", {"key": _encode_base64(PROBE_KEY), "limit": "1"})
         if not isinstance(reply.get("header"), dict):
             raise NoAnswer(Sentence("the answer is not from etcd"))
 
@@ -126,45 +126,45 @@ class Etcd:
             self._connection.close()
             self._connection = None
 
-    def _kept_alive(self, ttl_s: int) -> bool:
+    def _renew_lease(self, ttl_s: int) -> bool:
         """Renew the lease; return whether it lasts ``ttl_s``, which the settings may have raised."""
-        reply = self._ask("/v3/lease/keepalive", {"ID": self._lease}).get("result")
+        reply = self._request("/v3/lease/keepalive", {"ID": self._lease}).get("result")
         if not isinstance(reply, dict):
             raise NoAnswer(Sentence("etcd's answer does not match the request"))
-        return _number(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
+        return _parse_integer(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
 
-    def _ask(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def _request(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         """Try each member, starting with the one that answered last."""
         problems = []
         for _ in self._config.endpoints:
             try:
-                return self._ask_one(path, request)
+                return self._request_member(path, request)
             except NoAnswer as error:
                 self.close()
-                member = self._config.endpoints[self._first].removeprefix("https://")
+                member = self._config.endpoints[self._member_index].removeprefix("https://")
                 problems.append(Sentence("%(host)s: %(cause)s", host=member, cause=error.message))
-                self._first = (self._first + 1) % len(self._config.endpoints)
+                self._member_index = (self._member_index + 1) % len(self._config.endpoints)
         raise NoAnswer(joined(problems, "; "))
 
-    def _ask_one(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def _request_member(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
         try:
-            return self._rpc(path, request)
+            return self._post(path, request)
         except ConnectionError:
             if not used_before:
                 raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
         self.close()  # the server may have closed an idle connection
         try:
-            return self._rpc(path, request)
+            return self._post(path, request)
         except ConnectionError:
             raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
 
-    def _rpc(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def _post(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
             self._connection = self._connect()
         connection = self._connection
         try:
-            with _bounded(connection.sock, self._step_s):
+            with _limit_time(connection.sock, self._step_s):
                 connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
                 with connection.getresponse() as answer:
                     content = read_body(answer, MAX_ANSWER + 1)
@@ -186,10 +186,10 @@ class Etcd:
                 )
             )
         if status != 200:
-            raise NoAnswer(Sentence("HTTP status %(status)s%(content)s", status=status, content=_reason(content)))
-        reply = _object(content)
+            raise NoAnswer(Sentence("HTTP status %(status)s%(content)s", status=status, content=_error_suffix(content)))
+        reply = _parse_object(content)
         if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
-            raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_reason(content)))
+            raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_error_suffix(content)))
         return reply
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -197,7 +197,7 @@ class Etcd:
 
         :raises NoAnswer: connecting failed.
         """
-        host, port = address_of(self._config.endpoints[self._first])
+        host, port = address_of(self._config.endpoints[self._member_index])
         try:
             context = self.context()
         except OSError as error:
@@ -231,19 +231,19 @@ class Etcd:
 
 
 @contextmanager
-def _bounded(used: socket.socket, seconds: float) -> Iterator[None]:
+def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
     """Limit the total time spent on a socket, even if bytes keep trickling in.
 
     :raises TimeoutError: it took longer.
     """
     late = threading.Event()
 
-    def cut() -> None:
+    def shut_down() -> None:
         late.set()
         with suppress(OSError):
-            socket.socket.shutdown(used, socket.SHUT_RDWR)  # wakes the blocked call, bypassing TLS
+            socket.socket.shutdown(connection, socket.SHUT_RDWR)  # wakes the blocked call, bypassing TLS
 
-    timer = threading.Timer(seconds, cut)
+    timer = threading.Timer(seconds, shut_down)
     timer.daemon = True
     timer.start()
     try:
@@ -263,47 +263,47 @@ def _lacks_client_usage(certificate: bytes) -> bool:
     return _SERVER_AUTH in certificate and _CLIENT_AUTH not in certificate
 
 
-def _base64(text: str) -> str:
+def _encode_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _object(content: bytes) -> dict[str, Any]:
+def _parse_object(content: bytes) -> dict[str, Any]:
     try:
-        found = json.loads(content)
+        reply = json.loads(content)
     except (ValueError, RecursionError):
-        found = None
-    if not isinstance(found, dict):
+        reply = None
+    if not isinstance(reply, dict):
         raise NoAnswer(Sentence("the answer is not from etcd"))
-    return found
+    return reply
 
 
-def _number(value: object) -> int:
+def _parse_integer(value: object) -> int:
     """Parse a 64-bit integer, which etcd's JSON encodes as a string."""
     if not isinstance(value, str) or not re.fullmatch("[0-9]{1,20}", value, re.ASCII):
         raise NoAnswer(Sentence("the answer is not from etcd"))
     return int(value)
 
 
-def _reason(content: bytes) -> str:
+def _error_suffix(content: bytes) -> str:
     """Return etcd's error message prefixed with a colon, or "".
 
     It is in ``error`` up to 3.5 and only in ``message`` from 3.6; a stream nests it one level deeper. Requests rejected
     before they reach the JSON API get plain text.
     """
     try:
-        reply = _object(content)
+        reply = _parse_object(content)
     except NoAnswer:
         reply = {"message": content.decode(errors="replace")}
     if isinstance(reply.get("error"), dict):
         reply = reply["error"]
-    reason = _clean(str(reply.get("message") or reply.get("error") or "")).strip()
+    reason = _sanitize(str(reply.get("message") or reply.get("error") or "")).strip()
     return f": {reason}" if reason else ""
 
 
 def _error_text(error: OSError) -> str:
     cause = cause_of(error)
-    return cause if cause.isprintable() else _clean(cause)
+    return cause if cause.isprintable() else _sanitize(cause)
 
 
-def _clean(text: str) -> str:
+def _sanitize(text: str) -> str:
     return printable_only(text, " ")[:120]

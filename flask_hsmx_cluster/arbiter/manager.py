@@ -20,7 +20,7 @@ from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
 #: Time without an answer before an alarm, s; longer than the restart of an etcd member.
-AWAY_ALARM_S = 15.0
+ALARM_DELAY_S = 15.0
 REMEDY = Sentence(
     "Check that etcd is running, that this gateway can reach it, and that the certificates are valid. All of them, "
     "also etcd's own, must come from the authority that etcd trusts, and allow client authentication (clientAuth)."
@@ -34,14 +34,14 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
 
     def __init__(
         self,
-        stated: ArbiterConfig,
+        config: ArbiterConfig,
         client: ArbiterClient,
         started: Callable[[], None] = lambda: None,
         is_member: Callable[[], bool] = lambda: True,
     ) -> None:
         assert isinstance(client.link, ArbiterProcess)
         super().__init__(client.link, started)
-        self._stated = stated
+        self._config = config
         self._client = client
         self._is_member = is_member
         self._is_configured = False
@@ -58,17 +58,17 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             if self._ensure_running():
                 self._is_configured = False
             if not self._is_configured:
-                self._worker.send(api.Configure(stated=self._stated.to_json()), within_s)
+                self._worker.send(api.Configure(stated=self._config.to_json()), within_s)
                 self._is_configured = True
         return "answers" if self._client.answers else "does not answer"
 
     @provides(api.STATUS)
     def status(self, snapshot: Snapshot) -> api.ArbiterStatus:
         return {
-            "required": self._stated.required,
+            "required": self._config.required,
             "answers": self._client.answers is True,
             "since_s": round(boot_time_s() - self._client.since, 1),
-            "text": self._why_not(),
+            "text": self._failure_reason(),
             "word": snapshot["arbiter"],
         }
 
@@ -78,18 +78,18 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def alarms(self) -> Iterator[Alarm]:
         if not self._is_member():  # a standalone gateway needs no arbiter
             return
-        if self._client.answers is True or boot_time_s() - self._client.since < AWAY_ALARM_S:
+        if self._client.answers is True or boot_time_s() - self._client.since < ALARM_DELAY_S:
             return
         harm = (
             Sentence("If the gateways lose contact now, neither serves guests.")
-            if self._stated.required
+            if self._config.required
             else Sentence("If the gateways lose all contact now, both serve (split-brain).")
         )
         yield Alarm(
             "arbiter",
-            "critical" if self._stated.required else "warning",
-            Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._why_not(), harm=harm),
-            self._remedy(),
+            "critical" if self._config.required else "warning",
+            Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._failure_reason(), harm=harm),
+            self._choose_remedy(),
         )
 
     def preflight(self) -> Iterator[Finding]:
@@ -97,17 +97,17 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         if self._client.answers is not True:
             yield Finding(
                 "arbiter",
-                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._why_not()),
-                self._remedy(),
+                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._failure_reason()),
+                self._choose_remedy(),
                 blocking=False,
             )
 
-    def _why_not(self) -> str:
+    def _failure_reason(self) -> str:
         if self._client.answers is True:
             return ""
         if self._problem is not None:
             return self._problem.message.rstrip(".")
         return self._client.text or Sentence("not checked yet")
 
-    def _remedy(self) -> str:
+    def _choose_remedy(self) -> str:
         return (self._problem.remedy if self._problem else "") or REMEDY

@@ -24,7 +24,7 @@ from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
 
 #: Probe interval while idle.
-LOOK_INTERVAL_S = 5.0
+PROBE_INTERVAL_S = 5.0
 
 
 class _Task(Enum):
@@ -40,9 +40,9 @@ _Work = AcquireGrant | ReleaseGrant | _Task
 class ArbiterWorker:
     """Handles the agent's requests."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt = prompt
-        self._patient = patient
+    def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
         self._dispatcher = WorkerDispatcher(self)
         self._queue: queue.SimpleQueue[_Work] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
@@ -54,7 +54,7 @@ class ArbiterWorker:
             threading.Thread(target=serve, daemon=True).start()
         while True:
             try:
-                pending = [self._queue.get(timeout=LOOK_INTERVAL_S), *self._drain_queue()]
+                pending = [self._queue.get(timeout=PROBE_INTERVAL_S), *self._drain_queue()]
             except queue.Empty:
                 pending = [_Task.PROBE]
             if _Task.EXIT in pending:
@@ -62,7 +62,7 @@ class ArbiterWorker:
             for index, work in enumerate(pending):
                 is_superseded = any(later is not _Task.PROBE for later in pending[index + 1 :])
                 if isinstance(work, _Task):
-                    self._try(self._probe)
+                    self._report_reachability(self._probe_etcd)
                 elif isinstance(work, ReleaseGrant):
                     self.release_grant()
                 elif not is_superseded:
@@ -70,7 +70,7 @@ class ArbiterWorker:
 
     def _read_fast_socket(self) -> None:
         """Queue the heartbeat loop's requests. They are not checked, because a failover waits for them."""
-        while (message := self._prompt.read()) is not None:
+        while (message := self._fast_socket.read()) is not None:
             if message["verb"] == AcquireGrant.wire_name:
                 self._queue.put(AcquireGrant(**message["arguments"]))
             elif message["verb"] == ReleaseGrant.wire_name:
@@ -78,7 +78,7 @@ class ArbiterWorker:
         self._queue.put(_Task.EXIT)
 
     def _serve_slow_socket(self) -> None:
-        self._dispatcher.serve(self._patient)
+        self._dispatcher.serve(self._slow_socket)
         self._queue.put(_Task.EXIT)
 
     def _drain_queue(self) -> Iterator[_Work]:
@@ -111,8 +111,8 @@ class ArbiterWorker:
                 raise NoAnswer(Sentence("its address is not configured yet"))
             verdict = "granted" if self._etcd.hold(request.key, request.owner, request.ttl_s) else "denied"
 
-        self._try(hold_key)
-        self._prompt.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
+        self._report_reachability(hold_key)
+        self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
 
     def release_grant(self) -> None:
         """Release the key. Errors are left to the next probe."""
@@ -120,11 +120,11 @@ class ArbiterWorker:
             with suppress(NoAnswer):
                 self._etcd.leave()
 
-    def _probe(self) -> None:
+    def _probe_etcd(self) -> None:
         if self._etcd is not None:
             self._etcd.look()
 
-    def _try(self, work: Callable[[], None]) -> None:
+    def _report_reachability(self, work: Callable[[], None]) -> None:
         """Run a request, and report any change of etcd's availability to the agent."""
         try:
             work()
@@ -133,12 +133,14 @@ class ArbiterWorker:
             reachability = False, error.message[:300]
         if self._etcd is not None and reachability != self._reported:
             self._reported = reachability
-            self._prompt.write(ArbiterReachabilityEvent(event="seen", answers=reachability[0], text=reachability[1]))
+            self._fast_socket.write(
+                ArbiterReachabilityEvent(event="seen", answers=reachability[0], text=reachability[1])
+            )
 
 
 def main() -> None:
-    process = ArbiterWorker(*sockets_to_agent())
+    worker = ArbiterWorker(*sockets_to_agent())
     try:
-        process.run()
+        worker.run()
     finally:
         os._exit(0)  # the agent has gone: do not wait for other threads

@@ -52,14 +52,14 @@ class Archive:
     def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
         """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""
         with suppress(OSError):
-            stamp = stamp_of(os.lstat(_full(root, path)))
+            stamp = stamp_of(os.lstat(_full_path(root, path)))
             if stamp.ctime_ns >= since_ns:
                 self._replicas[path] = stamp
 
     def is_replica(self, root: str, path: bytes) -> bool:
         """Return whether a file is still as the peer had it."""
         try:
-            return self._replicas.get(path) == stamp_of(os.lstat(_full(root, path)))
+            return self._replicas.get(path) == stamp_of(os.lstat(_full_path(root, path)))
         except OSError:
             return False
 
@@ -75,7 +75,7 @@ class Archive:
         for path in paths:
             if not self.is_replica(root, path):
                 with suppress(OSError):
-                    status = os.lstat(_full(root, path))
+                    status = os.lstat(_full_path(root, path))
                     size += status.st_size if stat.S_ISREG(status.st_mode) else 0
         return size
 
@@ -88,7 +88,7 @@ class Archive:
         holding.mkdir()
         return str(holding)
 
-    def sort_out(self, root: str) -> str:
+    def empty_holding(self, root: str) -> str:
         """Empty the holding directories; return where files were kept, or "" if none were."""
         try:
             descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
@@ -98,26 +98,26 @@ class Archive:
             if os.fstat(descriptor).st_uid != os.geteuid():
                 return ""
             pinned = b"/proc/self/fd/%d" % descriptor  # the web app could replace the name with a link
-            kept = [self._sort_out_entry(root, *entry) for entry in _drain(pinned)]
+            kept = [self._archive_or_discard(root, *entry) for entry in _drain(pinned)]
         finally:
             os.close(descriptor)
         with suppress(OSError):
             Path(root, HOLDING).rmdir()
         return next(filter(None, kept), "")
 
-    def _sort_out_entry(self, root: str, held: bytes, path: bytes) -> str:
-        status = os.lstat(held)
+    def _archive_or_discard(self, root: str, displaced: bytes, path: bytes) -> str:
+        status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
         # The move has changed the ctime, so forget_changed() has checked that.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
-            os.unlink(held)
+            os.unlink(displaced)
             return ""
         try:
             if self._set is None or _is_obstructed(self._set, path):
                 self._set = self._state.new_backup(self._name)
                 self._set.mkdir()
                 self._state.prune_backups(self._name)
-            _move(held, _free_name(_full(str(self._set), path)), status)
+            _move(displaced, _free_name(_full_path(str(self._set), path)), status)
         except OSError as error:  # unreadable, or no room: it stays where it is
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
@@ -192,5 +192,5 @@ def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
     os.unlink(source)  # pipes and sockets have no content
 
 
-def _full(root: str, path: bytes) -> bytes:
+def _full_path(root: str, path: bytes) -> bytes:
     return os.path.join(os.fsencode(root), path)

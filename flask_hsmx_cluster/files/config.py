@@ -63,9 +63,23 @@ STEPS_SOCKET = "files/steps"
 FILE_MB = 1024
 MAX_FILE_MB = 1024 * 1024
 #: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
-_NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
+_SYSTEM_DIRECTORIES = (
+    "/",
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/proc",
+    "/root",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/usr",
+    "/var",
+)
 #: Places below which no tree may lie either.
-_NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
+_FORBIDDEN_PARENTS = ("/boot", "/dev", "/proc", "/run", "/sys")
 #: Characters that mean something in rsync's configuration.
 _SPECIAL = re.compile(r"[%#;\\\"]")
 #: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
@@ -73,7 +87,7 @@ MAX_PATH = 1000
 MAX_PATHS = 200
 #: Links of a tree that are compared with the peer's. Further ones count as missing there.
 MAX_LINKS = 200
-Way = Literal["ssh", "rsync"]
+Transport = Literal["ssh", "rsync"]
 #: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
 FIRST_WITH_SSH = (5, 2, 3)
 
@@ -96,7 +110,7 @@ def check_pattern(pattern: object) -> str:
 
 def rsync_rules(patterns: Iterable[str]) -> str:
     """Return the text of a file for rsync's option ``exclude-from``."""
-    return "".join(f"- {_any_case(pattern)}\n" for pattern in (*NEVER, *patterns))
+    return "".join(f"- {_ignore_case(pattern)}\n" for pattern in (*NEVER, *patterns))
 
 
 def path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
@@ -104,10 +118,10 @@ def path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
 
     :param kind: ``-``: they are not sent; ``P``: they are not deleted where files arrive.
     """
-    return b"".join(b"%b /%b\n" % (kind, _literal(path)) for path in sorted(paths))
+    return b"".join(b"%b /%b\n" % (kind, _escape_path(path)) for path in sorted(paths))
 
 
-def excluder(patterns: Iterable[str]) -> re.Pattern[bytes]:
+def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     """Return a regular expression that fully matches each excluded name."""
     wild = {"*": b".*", "?": b"."}
     parts = (
@@ -117,14 +131,14 @@ def excluder(patterns: Iterable[str]) -> re.Pattern[bytes]:
     return re.compile(b"|".join(parts), re.IGNORECASE | re.DOTALL)
 
 
-def _literal(path: bytes) -> bytes:
+def _escape_path(path: bytes) -> bytes:
     """Return an rsync pattern for one path. A rule cannot contain a line break, so ``?`` replaces it."""
     if re.search(rb"[*?[\r\n]", path):  # rsync treats a backslash as an escape only if there are wildcards
         path = re.sub(rb"[*?[\\]", rb"\\\g<0>", path)
     return re.sub(rb"[\r\n]", b"?", path)
 
 
-def _any_case(pattern: str) -> str:
+def _ignore_case(pattern: str) -> str:
     return "".join(f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern)
 
 
@@ -145,19 +159,21 @@ class Tree:
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
-            raise self._refuse(
+            raise self._config_error(
                 "its name must have at most 32 lower-case letters, digits, - and _", "For example portal."
             )
         if self.name == "global":  # a section of rsync's own
-            raise self._refuse("this name is reserved", "Choose another one.")
+            raise self._config_error("this name is reserved", "Choose another one.")
         self._check_path()
         if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
-            raise self._refuse(f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp'].")
+            raise self._config_error(
+                f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp']."
+            )
         for pattern in self.exclude:
             if problem := check_pattern(pattern):
-                raise self._refuse(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
+                raise self._config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
-            raise self._refuse(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
+            raise self._config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
     def resolved(self) -> Tree:
         """Return the tree at its real path. rsync follows no link of another user, such as the web app's.
@@ -169,22 +185,28 @@ class Tree:
     def _check_path(self) -> None:
         path = self.path
         if not isinstance(path, str) or not path.startswith("/") or not path.isprintable() or len(path) > 1000:
-            raise self._refuse("path must be an absolute path of printable characters", "For example /srv/portal.")
+            raise self._config_error(
+                "path must be an absolute path of printable characters", "For example /srv/portal."
+            )
         if path != "/" and any(part in ("", ".", "..") for part in path[1:].split("/")):
-            raise self._refuse("path must be written without //, . and .., and not end with a slash", "Correct it.")
+            raise self._config_error(
+                "path must be written without //, . and .., and not end with a slash", "Correct it."
+            )
         if _SPECIAL.search(path):
-            raise self._refuse("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
-        if path in _NEVER or any(path.startswith(f"{root}/") for root in _NEVER_BELOW):
-            raise self._refuse(f"{path} is a system directory", "Declare only the directory with the firmware's files.")
-        never = excluder(())
+            raise self._config_error("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
+        if path in _SYSTEM_DIRECTORIES or any(path.startswith(f"{root}/") for root in _FORBIDDEN_PARENTS):
+            raise self._config_error(
+                f"{path} is a system directory", "Declare only the directory with the firmware's files."
+            )
+        never = compile_exclusions(())
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
-                raise self._refuse(
+                raise self._config_error(
                     f"directories named {part} are never replicated",
                     "Data backups, certificates and the licence belong to one gateway. Choose another directory.",
                 )
 
-    def _refuse(self, problem: str, remedy: str) -> ConfigError:
+    def _config_error(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
 
 
@@ -196,7 +218,7 @@ class _ResolvedTree(Tree):
 
     def _check_path(self) -> None:
         path = self.path
-        if path in _NEVER or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
+        if path in _SYSTEM_DIRECTORIES or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
             raise unusable_target(self)
 
 
@@ -217,7 +239,9 @@ def is_below(path: str, directory: str) -> bool:
 
 def is_system_path(path: str) -> bool:
     """Return whether a path belongs to the operating system, which both gateways have."""
-    return any(is_below(path, directory) for directory in _NEVER if directory not in ("/", "/root", "/var"))
+    return any(
+        is_below(path, directory) for directory in _SYSTEM_DIRECTORIES if directory not in ("/", "/root", "/var")
+    )
 
 
 @dataclass(frozen=True)
@@ -298,26 +322,28 @@ def reportable_paths(paths: set[bytes] | None) -> list[str] | None:
     if paths is None or len(paths) > MAX_PATHS:
         return None
     try:
-        found = [path.decode() for path in sorted(paths)]
+        texts = [path.decode() for path in sorted(paths)]
     except UnicodeDecodeError:
         return None
-    return found if all(map(is_inside, found)) else None
+    return texts if all(map(is_inside, texts)) else None
 
 
-def way(here: str, there: str) -> Way:
+def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:
     """Return the common transport: ssh from firmware 5.2.03 on, else the rsync daemon.
 
-    :param here: this gateway's firmware version; ``there``: the peer's. An unreadable version counts as new.
+    :param own_firmware: this gateway's firmware version; ``there``: the peer's. An unreadable version counts as new.
     """
     return (
-        "ssh" if all((numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for version in (here, there)) else "rsync"
+        "ssh"
+        if all((numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for version in (own_firmware, peer_firmware))
+        else "rsync"
     )
 
 
 def numbers(firmware: str) -> tuple[int, ...]:
     """Return the numbers that a version begins with, ``(5, 2, 3)`` for ``v5.2.03-beta``; empty where there are none."""
-    found = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
-    return tuple(map(int, found[1].split("."))) if found else ()
+    match = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
+    return tuple(map(int, match[1].split("."))) if match else ()
 
 
 def declared_files(text: str) -> Files:

@@ -12,10 +12,10 @@ from ..sentence import printable_only
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000
 #: So does deleting more than this fraction of the local files.
-DELETIONS_PART = 0.2
+MAX_DELETED_FRACTION = 0.2
 #: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
-DELETIONS_WITHIN_S = 60.0
-EVERYDAY = 10
+DELETION_WINDOW_S = 60.0
+ROUTINE_DELETIONS = 10
 #: Disk space to keep free, bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
@@ -91,31 +91,33 @@ def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
         size=sum(item.size for item in received),
         deletions=len(deleted),
         deleted_files=len(counted),
-        examples=tuple(map(readable, counted[:_EXAMPLES])),
-        coming=tuple(item.path for item in received[:EVERYDAY]),
+        examples=tuple(map(printable_path, counted[:_EXAMPLES])),
+        coming=tuple(item.path for item in received[:ROUTINE_DELETIONS]),
     )
 
 
-def readable(path: bytes) -> str:
+def printable_path(path: bytes) -> str:
     """Return a path for people."""
     return printable_only(path[:200].decode(errors="backslashreplace"), "?")
 
 
-def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
+def needs_approval(
+    deletions: int, local_files: int, allowed: int = 0, recent_deletions: int = 0, is_pending: bool = False
+) -> bool:
     """Return whether deleting files needs an operator's approval.
 
-    :param here: number of local files.
+    :param local_files: number of local files.
     :param allowed: deletions already approved.
-    :param lately: recent deletions. They count because a directory is emptied file by file.
-    :param asked: approval is already pending. It stays pending until it is given or the files reappear.
+    :param recent_deletions: recent deletions. They count because a directory is emptied file by file.
+    :param is_pending: approval is already pending. It stays pending until it is given or the files reappear.
     """
-    together = deletions + lately
-    if together <= EVERYDAY:
+    together = deletions + recent_deletions
+    if together <= ROUTINE_DELETIONS:
         together = deletions
-        lately = 0
+        recent_deletions = 0
     if deletions <= allowed or together <= 1:
         return False
-    return asked or together > MAX_DELETIONS or together > DELETIONS_PART * (here + lately)
+    return is_pending or together > MAX_DELETIONS or together > MAX_DELETED_FRACTION * (local_files + recent_deletions)
 
 
 def has_space(size: int, free: int) -> bool:
@@ -125,5 +127,5 @@ def has_space(size: int, free: int) -> bool:
 
 def progress(line: str) -> tuple[int, int] | None:
     """Parse an rsync progress line into files and bytes received; None for other lines."""
-    found = _PROGRESS.match(line)
-    return (int(found[2]), int(found[1])) if found else None
+    match = _PROGRESS.match(line)
+    return (int(match[2]), int(match[1])) if match else None

@@ -34,7 +34,7 @@ from ..sentence import Sentence
 from ..services.participant_config import DIRECT_LINKS, ParticipantPlan
 from ..settings.model import Settings
 from . import api
-from .config import STEPS_SOCKET, Files, Way, way
+from .config import STEPS_SOCKET, Files, Transport, choose_transport
 from .peer_api import (
     Credentials,
     CredentialsReply,
@@ -47,7 +47,7 @@ from .peer_api import (
 from .preflight import LOGIN_REMEDY, host_key, login_problem
 from .process import FilesDown, FilesProcess
 from .proof import MAX_LAG_S, Comparison, Evidence
-from .status import Seen, tree_state
+from .status import SyncState, tree_status
 from .tree_alarms import tree_alarms
 from .worker_api import (
     AllowDeletions,
@@ -63,10 +63,10 @@ from .worker_api import (
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
-SET_UP = "files: set-up"
-CHANGES = "files: changes"
-COMPARE = "files: compare"
-WHOLE = "files: full pass"
+SET_UP_JOB = "files: set-up"
+CHANGES_JOB = "files: changes"
+COMPARE_JOB = "files: compare"
+FULL_PASS_JOB = "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
 #: Replaces that period while a proof is in doubt, s: at first, and once the doubt has lasted.
@@ -77,25 +77,25 @@ UNPROVEN_TIMEOUT_S = 20.0
 #: A pass that has run for this long explains a failing proof, s.
 LONG_PASS_S = 5.0
 #: Changes wake their job, so its period is long.
-IDLE_S = 60.0
+IDLE_INTERVAL_S = 60.0
 #: How often the peer's keys are requested, s: once they are known, and before.
-FACTS_INTERVAL_S = 60.0
-FACTS_SOON_S = 3.0
+CREDENTIALS_INTERVAL_S = 60.0
+CREDENTIALS_RETRY_INTERVAL_S = 3.0
 #: The worker is configured again this often, s. That restarts a dead rsync daemon.
-RECONFIGURE_S = 10.0
+RECONFIGURE_INTERVAL_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
-MAX_WAIT_S = 20.0
+FULL_PASS_TIMEOUT_S = 20.0
 #: A requested failover waits this long for a changed directory, s. After that, its proof tells busy from stuck.
 DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
 #: Limit on unreported changes. A full pass covers those that are dropped.
-MAX_NEWS = 50
+MAX_PENDING_CHANGES = 50
 
 
 class FilesManager(WorkerManager[FilesProcess]):
     """Runs the files worker, and lets a passive gateway pull.
 
-    :param soon: has a job run now.
+    :param wake: has a job run now.
     """
 
     def __init__(
@@ -106,25 +106,25 @@ class FilesManager(WorkerManager[FilesProcess]):
         heartbeat: HeartbeatService,
         rpc: PeerRPC,
         worker: FilesProcess,
-        soon: Callable[[str], None],
+        wake: Callable[[str], None],
     ) -> None:
-        super().__init__(worker, self._listen)
+        super().__init__(worker, self._start_event_reader)
         self._cluster = cluster
         self._config = config
         self._store = store
         self._heartbeat = heartbeat
         self._rpc = rpc
-        self._soon = soon
+        self._wake = wake
         self._files = Files.from_json(config.files)
         self._configuration: Configure | None = None  # the last one that the worker has accepted
-        self._configured_at = self._facts_at = float("-inf")
-        self._own: OwnKeys | None = None
-        self._peer_facts: Credentials | None = None
-        self._changes: deque[PullChanges] = deque(maxlen=MAX_NEWS)
-        self._mark: tuple[str, int] | None = None  # the last change that the peer has reported
-        self._passed = threading.Event()
-        self._hearing: object = None
-        self._seen = Seen()
+        self._configured_at = self._credentials_exchanged_at = float("-inf")
+        self._own_keys: OwnKeys | None = None
+        self._peer_credentials: Credentials | None = None
+        self._changes: deque[PullChanges] = deque(maxlen=MAX_PENDING_CHANGES)
+        self._last_change: tuple[str, int] | None = None  # the last change that the peer has reported
+        self._pass_ended = threading.Event()
+        self._reader_token: object = None
+        self._state = SyncState()
         self._evidence = self._no_evidence()
         self._proven_at: dict[str, float] = {}  # by tree: when its proof last held, or had a reason not to
         self._settled_at = boot_time_s()
@@ -133,10 +133,10 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def periodic_jobs(self) -> Periodic:
         return {
-            SET_UP: (SET_UP_INTERVAL_S, self.set_up),
-            CHANGES: (IDLE_S, self.tell_changes),
-            COMPARE: (self._compare_interval_s, self.compare),
-            WHOLE: (float(self._files.every_s), self.whole_pass),
+            SET_UP_JOB: (SET_UP_INTERVAL_S, self.set_up),
+            CHANGES_JOB: (IDLE_INTERVAL_S, self.report_changes),
+            COMPARE_JOB: (self._compare_interval_s, self.compare),
+            FULL_PASS_JOB: (float(self._files.every_s), self.run_full_pass),
         }
 
     def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
@@ -164,9 +164,9 @@ class FilesManager(WorkerManager[FilesProcess]):
             if self._worker.alive():
                 self._worker.stop()
             self._configuration = None
-            self._peer_facts = None
-            self._mark = None
-            self._seen = Seen()
+            self._peer_credentials = None
+            self._last_change = None
+            self._state = SyncState()
             return "there is no other gateway"
         self._ensure_running()
         routes = self._routes()
@@ -175,69 +175,69 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
             and role == "passive"
         ):
-            self._soon(WHOLE)
-            self._soon(COMPARE)
-        self._exchange_facts()
-        return f"{role}, over {self._way()}"
+            self._wake(FULL_PASS_JOB)
+            self._wake(COMPARE_JOB)
+        self._refresh_credentials()
+        return f"{role}, over {self._transport()}"
 
-    def _listen(self) -> None:
+    def _start_event_reader(self) -> None:
         self._configuration = None
-        self._mark = None
+        self._last_change = None
         self._evidence = self._no_evidence()
-        self._hearing = hearing = object()
-        threading.Thread(target=self._hear, args=(hearing,), name="files", daemon=True).start()
+        self._reader_token = token = object()
+        threading.Thread(target=self._read_events, args=(token,), name="files", daemon=True).start()
 
     def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
-        credentials = self._peer_facts or Credentials(key="", host_key="", secret="")
+        credentials = self._peer_credentials or Credentials(key="", host_key="", secret="")
         wanted = Configure(
             files=self._config.files,
             state_dir=self._config.state_dir,
             role=role,
-            way=self._way(),
+            way=self._transport(),
             own=own,
             peer=PeerKeys(**credentials, addresses=tuple(remote)),
         )
         former = self._configuration
-        if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
+        if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_INTERVAL_S:
             return False
         try:
             keys = self._worker.send(wanted)
         except FilesDown:
             self._worker.stop()  # it hangs; the next set-up starts it
             raise
-        if keys != self._own:  # a lost key was replaced
-            self._own = keys
-            self._facts_at = float("-inf")
+        if keys != self._own_keys:  # a lost key was replaced
+            self._own_keys = keys
+            self._credentials_exchanged_at = float("-inf")
         if former is None or former.role != role:
             self._evidence = self._no_evidence()
             self._settled_at = boot_time_s()
         self._configuration = wanted
         self._configured_at = boot_time_s()
-        ready = bool(self._peer_facts)
+        ready = bool(self._peer_credentials)
         return ready and (former is None or (former.role, former.peer) != (role, wanted.peer))
 
-    def _way(self) -> Way:
+    def _transport(self) -> Transport:
         peer = self._store.peer()
-        return way(self._config.firmware_version, peer.firmware if peer else "")
+        return choose_transport(self._config.firmware_version, peer.firmware if peer else "")
 
     def _routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""
         settings = self._cluster.require_settings()
         node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
-        found = routes_between(settings, node_id, peer.node_id) if peer else {}
-        kinds = [kind for kind in DIRECT_LINKS if kind in found]
-        return [found[kind] for kind in self._cluster.best_first(kinds, self._heartbeat.snapshot()["paths"])]
+        routes = routes_between(settings, node_id, peer.node_id) if peer else {}
+        kinds = [kind for kind in DIRECT_LINKS if kind in routes]
+        return [routes[kind] for kind in self._cluster.best_first(kinds, self._heartbeat.snapshot()["paths"])]
 
-    def _exchange_facts(self) -> None:
-        failing = any(result["error"] for result in self._seen.shown.get("results", {}).values())  # a new host key?
-        every_s = FACTS_INTERVAL_S if self._peer_facts and not failing else FACTS_SOON_S
-        if boot_time_s() - self._facts_at < every_s:
+    def _refresh_credentials(self) -> None:
+        failing = any(result["error"] for result in self._state.report.get("results", {}).values())  # a new host key?
+        every_s = CREDENTIALS_INTERVAL_S if self._peer_credentials and not failing else CREDENTIALS_RETRY_INTERVAL_S
+        if boot_time_s() - self._credentials_exchanged_at < every_s:
             return
-        self._facts_at = boot_time_s()
+        self._credentials_exchanged_at = boot_time_s()
         try:
-            self._peer_facts = self._ask_peer(ExchangeCredentials(facts=self._facts()))["facts"]
+            self._peer_credentials = self._ask_peer(ExchangeCredentials(facts=self._own_credentials()))["facts"]
         except UnreadableReply:
             raise  # it becomes an alarm
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
@@ -248,57 +248,57 @@ class FilesManager(WorkerManager[FilesProcess]):
         try:
             reply = self._rpc.send(request)
         except RequestRefused as error:
-            self._seen.peer_has_none = isinstance(error, UnknownRequest)
-            if self._seen.peer_has_none:
+            self._state.peer_declares_no_files = isinstance(error, UnknownRequest)
+            if self._state.peer_declares_no_files:
                 now = boot_time_s()
                 for evidence in self._evidence.values():
                     evidence.record_comparison(Comparison(now, declared=False), now)
             raise
-        self._seen.peer_has_none = False
+        self._state.peer_declares_no_files = False
         return reply
 
-    def _facts(self) -> Credentials:
-        if not self._own:
+    def _own_credentials(self) -> Credentials:
+        if not self._own_keys:
             raise RequestRefused(
                 Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
             )
-        return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
+        return {"key": self._own_keys["key"], "secret": self._own_keys["secret"], "host_key": host_key(self._files)}
 
     @handles(ExchangeCredentials)
     def exchange_credentials(self, request: ExchangeCredentials) -> CredentialsReply:
-        own = self._facts()
-        self._seen.peer_has_none = False
-        if request.facts != self._peer_facts:
-            self._peer_facts = request.facts
-            self._soon(SET_UP)
+        own = self._own_credentials()
+        self._state.peer_declares_no_files = False
+        if request.facts != self._peer_credentials:
+            self._peer_credentials = request.facts
+            self._wake(SET_UP_JOB)
         return {"facts": own}
 
     # -- changes ----------------------------------------------------------------------------------------------
 
-    def _hear(self, hearing: object) -> None:
+    def _read_events(self, token: object) -> None:
         """Read the worker's events until it ends or is replaced."""
         while (descriptor := self._worker.fileno()) is not None:
             try:
                 select.select([descriptor], [], [])
             except (OSError, ValueError):
                 return
-            if self._hearing is not hearing:
+            if self._reader_token is not token:
                 return
             for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
-                    self._seen.changed(message["trees"])
+                    self._state.record_change(message["trees"])
                     self._changes.append(
                         PullChanges(
                             incarnation=message["incarnation"], revision=message["revision"], trees=message["trees"]
                         )
                     )
-                    self._soon(CHANGES)
-                    self._soon(COMPARE)
+                    self._wake(CHANGES_JOB)
+                    self._wake(COMPARE_JOB)
                 else:  # a pass has ended, or somebody else has changed a file on the passive gateway
-                    self._passed.set()
-                    self._soon(COMPARE)
+                    self._pass_ended.set()
+                    self._wake(COMPARE_JOB)
 
-    def tell_changes(self) -> str:
+    def report_changes(self) -> str:
         """On the active gateway: report changes to the peer."""
         if self._cluster.role() != "active":
             self._changes.clear()
@@ -319,43 +319,47 @@ class FilesManager(WorkerManager[FilesProcess]):
     @handles(PullChanges)
     def pull_changes(self, request: PullChanges) -> None:
         trees = request.trees
-        mark = self._mark
-        self._mark = (request.incarnation, request.revision)
-        self._seen.changed(trees)
-        if self._cluster.role() == "passive" and self._peer_facts:
-            missed = mark is None or mark[0] != request.incarnation or request.revision > mark[1] + 1
-            self._seen.reported(trees.keys() & self._names(), boot_time_s())
+        last_change = self._last_change
+        self._last_change = (request.incarnation, request.revision)
+        self._state.record_change(trees)
+        if self._cluster.role() == "passive" and self._peer_credentials:
+            missed = (
+                last_change is None or last_change[0] != request.incarnation or request.revision > last_change[1] + 1
+            )
+            self._state.record_peer_change(trees.keys() & self._tree_names(), boot_time_s())
             for name in trees.keys() & self._evidence.keys():
                 self._evidence[name].record_change(boot_time_s())
             self._pull(trees)
             if missed:
-                self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
+                self._pull(
+                    {name: None for name in self._tree_names() if name in trees or self._state.peer_digests.get(name)}
+                )
 
     def _pull(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
         routes = [(route.local, route.remote) for route in self._routes()]
         self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
-    def _names(self) -> list[str]:
+    def _tree_names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
 
     # -- full passes --------------------------------------------------------------------------------------------
 
-    def whole_pass(self) -> str:
+    def run_full_pass(self) -> str:
         """On the passive gateway: look at everything, and pull what differs."""
-        if self._cluster.role() != "passive" or not self._peer_facts or not self._configuration:
+        if self._cluster.role() != "passive" or not self._peer_credentials or not self._configuration:
             return "nothing to pull"
         try:
-            there = self._ask_state()
+            peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             return f"not now: {error.message}"
-        trees = [name for name in self._names() if there.get(name)]
-        self._passed.clear()
+        trees = [name for name in self._tree_names() if peer_digests.get(name)]
+        self._pass_ended.clear()
         self._pull(dict.fromkeys(trees))
-        end = boot_time_s() + MAX_WAIT_S
-        while (busy := self._look().get("busy")) and boot_time_s() < end:
-            self._passed.wait(1.0)
-            self._passed.clear()
-        self._soon(COMPARE)
+        end = boot_time_s() + FULL_PASS_TIMEOUT_S
+        while (busy := self._fetch_report().get("busy")) and boot_time_s() < end:
+            self._pass_ended.wait(1.0)
+            self._pass_ended.clear()
+        self._wake(COMPARE_JOB)
         return "under way" if busy else f"{len(trees)} compared"
 
     def _compare_interval_s(self) -> float:
@@ -371,38 +375,42 @@ class FilesManager(WorkerManager[FilesProcess]):
             return "nothing to compare"
         began_at = boot_time_s()
         evidence = self._evidence
-        report = self._look()
-        if self._cluster.role() != "passive" or not self._peer_facts:
+        report = self._fetch_report()
+        if self._cluster.role() != "passive" or not self._peer_credentials:
             return "the other gateway compares"
         try:
-            there = self._ask_state()
+            peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             for name in evidence:
                 evidence[name].record_doubt(began_at)
             return f"not now: {error.message}"
-        equal = {name: self._seen.matches(name) for name in there}
-        self._worker.send(GetReport(there=there))  # it learns which files are replicas, or scans for a difference
-        self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
-        for name in report["trees"] if there else ():
-            evidence[name].record_comparison(self._comparison(name, report, began_at), began_at)
+        equal = {name: self._state.matches(name) for name in peer_digests}
+        self._worker.send(
+            GetReport(there=peer_digests)
+        )  # it learns which files are replicas, or scans for a difference
+        self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
+        for name in report["trees"] if peer_digests else ():
+            evidence[name].record_comparison(self._build_comparison(name, report, began_at), began_at)
         self.update_alarms()
         for name in report["trees"]:
-            if there.get(name):
+            if peer_digests.get(name):
                 self._pull_if_due(name, report, evidence[name])
-        differing = [name for name, same in equal.items() if not same and there[name] and name in report["trees"]]
+        differing = [
+            name for name, same in equal.items() if not same and peer_digests[name] and name in report["trees"]
+        ]
         if report.get("busy") or not differing:
-            return f"{sum(equal.values())} of {len(self._names())} identical"
+            return f"{sum(equal.values())} of {len(self._tree_names())} identical"
         return f"different: {', '.join(differing)}"
 
-    def _comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
-        if name not in self._seen.there:
+    def _build_comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
+        if name not in self._state.peer_digests:
             return Comparison(began_at, declared=False)
-        details = self._seen.details.get(name, TreeDetails())
+        details = self._state.details.get(name, TreeDetails())
         result = report.get("results", {}).get(name, {})
         fault = ""
         if not report["trees"][name]["digest"]:
             fault = Sentence("Directory %(name)s is missing on the passive gateway.", name=name)
-        elif not self._seen.there[name]:
+        elif not self._state.peer_digests[name]:
             fault = Sentence("Directory %(name)s is missing on the active gateway.", name=name)
         elif result.get("error"):
             fault = Sentence("Directory %(name)s cannot be copied: %(error)s", name=name, error=result["error"])
@@ -410,7 +418,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             fault = Sentence("Deletions in directory %(name)s await approval.", name=name)
         return Comparison(
             at=min(began_at - details.age_s, report.get("checked_at", {}).get(name, began_at)),
-            equal=self._seen.matches(name),
+            equal=self._state.matches(name),
             fault=fault,
             unreadable=details.unreadable,
             pulled_at=report.get("pulled_at", {}).get(name),
@@ -420,53 +428,55 @@ class FilesManager(WorkerManager[FilesProcess]):
     def _pull_if_due(self, name: str, report: WorkerReport, evidence: Evidence) -> None:
         """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
         now = boot_time_s()
-        equal = self._seen.is_alike(name)
+        equal = self._state.is_synchronised(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
         if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
             return
-        if not equal and self._seen.may_pull(name, now):
+        if not equal and self._state.claim_pull(name, now):
             # A pass by size and time did not remove the difference, so contents are compared.
-            looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
-            self._pull({name: None}, repair=looked and report["trees"][name]["digest"] != self._seen.there[name])
+            was_compared = last["whole"] and not last["error"] and last["at"] > self._state.differs_since(name)
+            self._pull(
+                {name: None}, repair=was_compared and report["trees"][name]["digest"] != self._state.peer_digests[name]
+            )
         elif evidence.claim_full_pass(now):
             self._pull({name: None})
         elif evidence.needs_probe(now):
             self._pull({name: None if report["trees"][name]["unwritable"] else []})  # a full pass restores modes
 
-    def _ask_state(self) -> dict[str, str]:
+    def _fetch_peer_digests(self) -> dict[str, str]:
         """Return the other gateway's digests.
 
         :raises RequestRefused: it is not active.
         """
-        results = self._seen.shown.get("results", {})
+        results = self._state.report.get("results", {})
         questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
-        report = self._seen.shown
+        report = self._state.report
         reply = self._ask_peer(
             ExchangeDigests(questions=questions, trees=_digests_of(report), details=_details_of(report))
         )
         if reply.role != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
-        self._seen.details = reply.details
-        self._seen.there = reply.trees
+        self._state.details = reply.details
+        self._state.peer_digests = reply.trees
         return reply.trees
 
     @handles(ExchangeDigests)
     def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
-        theirs = request.trees
-        report = self._look(theirs)
+        peer_digests = request.trees
+        report = self._fetch_report(peer_digests)
         if self._cluster.role() == "active":
-            self._seen.there = theirs
-            self._seen.details = request.details
-            self._seen.questions = request.questions
-            equal = {name: self._seen.matches(name) for name in theirs}
-            self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
+            self._state.peer_digests = peer_digests
+            self._state.details = request.details
+            self._state.questions = request.questions
+            equal = {name: self._state.matches(name) for name in peer_digests}
+            self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         return DigestsReply(self._cluster.role(), _digests_of(report), _details_of(report))
 
-    def _look(self, there: dict[str, str] | None = None) -> WorkerReport:
-        found = self._worker.send(GetReport(there=there))
-        self._seen.shown = found
-        self._record(found)
-        return found
+    def _fetch_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
+        report = self._worker.send(GetReport(there=peer_digests))
+        self._state.report = report
+        self._record_archives(report)
+        return report
 
     # -- proofs -----------------------------------------------------------------------------------------------
 
@@ -477,17 +487,17 @@ class FilesManager(WorkerManager[FilesProcess]):
         is_set_up = configuration is not None and configuration.role == "passive" and self._worker.alive()
         evidence = self._evidence if is_set_up else self._no_evidence()
         problem = self._problem.message if self._problem else ""
-        return [evidence[name].proof(boot_time_s(), problem) for name in self._names()]
+        return [evidence[name].proof(boot_time_s(), problem) for name in self._tree_names()]
 
     def _no_evidence(self) -> dict[str, Evidence]:
-        return {name: Evidence(name) for name in self._names()}
+        return {name: Evidence(name) for name in self._tree_names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
         deadline = boot_time_s() + DELIVERY_TIMEOUT_S
-        while not all(map(self._seen.is_alike, self._names())):
+        while not all(map(self._state.is_synchronised, self._tree_names())):
             if boot_time_s() >= deadline:
                 return False
             time.sleep(DELIVERY_POLL_INTERVAL_S)
@@ -503,7 +513,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             raise RequestRefused(
                 Sentence("Only the passive gateway copies files."), Sentence("Do this on the passive gateway.")
             )
-        self._soon(WHOLE)
+        self._wake(FULL_PASS_JOB)
         return {"begun": True}
 
     @handles(api.AllowDeletions)
@@ -513,7 +523,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: none wait.
         """
         tree = request.tree
-        waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
+        waiting = (self._fetch_report().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
@@ -526,7 +536,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {"allowed": waiting}
 
     def notice_role(self) -> None:
-        self._soon(SET_UP)  # an active gateway must stop pulling files
+        self._wake(SET_UP_JOB)  # an active gateway must stop pulling files
 
     def declarations(self) -> list[str]:
         return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
@@ -537,11 +547,13 @@ class FilesManager(WorkerManager[FilesProcess]):
         problem = self._problem
         return {
             "role": role,
-            "way": self._way(),
+            "way": self._transport(),
             "problem": problem.message if problem else "",
             "remedy": problem.remedy if problem else "",
-            "progress": _copy_progress(self._seen.shown),
-            "trees": [tree_state(tree.name, tree.path, role, self._seen, boot_time_s()) for tree in self._files.trees],
+            "progress": _copy_progress(self._state.report),
+            "trees": [
+                tree_status(tree.name, tree.path, role, self._state, boot_time_s()) for tree in self._files.trees
+            ],
         }
 
     def directories(self) -> list[str]:
@@ -551,7 +563,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- alarms and events ------------------------------------------------------------------------------------
 
     def update_alarms(self) -> None:
-        with self._seen.lock:
+        with self._state.lock:
             super().update_alarms()
 
     def alarms(self) -> Iterator[Alarm]:
@@ -562,23 +574,23 @@ class FilesManager(WorkerManager[FilesProcess]):
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if self._way() == "ssh" and (wrong := login_problem(self._config.state_dir, host_key(self._files))):
+        if self._transport() == "ssh" and (obstacle := login_problem(self._config.state_dir, host_key(self._files))):
             yield Alarm(
                 "files_login",
                 "warning",
-                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
+                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=obstacle),
                 LOGIN_REMEDY,
             )
         proofs = {proof.key: proof for proof in self.proofs()}
         for tree in self._files.trees:
-            alarms = list(tree_alarms(tree, self._cluster.role(), self._seen))
+            alarms = list(tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
             yield from self._proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
 
     def _proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
         """Yield an alarm for a proof that keeps failing, unless something else tells why."""
         now = boot_time_s()
-        progress = self._seen.shown.get("progress")
+        progress = self._state.report.get("progress")
         if (
             proof is None
             or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
@@ -599,9 +611,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         peer = self._heartbeat.snapshot()["peer"]
         return peer is not None and peer["role"] == "active"
 
-    def _record(self, found: WorkerReport) -> None:
+    def _record_archives(self, report: WorkerReport) -> None:
         """Record one event for each set of archived files."""
-        for name, result in (found.get("results") or {}).items():
+        for name, result in (report.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
                 self._recorded[name] = result["aside"]
                 text = Sentence(

@@ -15,12 +15,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from .config import MAX_LINKS, Tree, excluder, is_below, is_system_path
-from .dry_run import readable
+from .config import MAX_LINKS, Tree, compile_exclusions, is_below, is_system_path
+from .dry_run import printable_path
 from .modes import copy_mode
 
 #: A file read this soon after a change may change again without new timestamps.
-_UNSURE_NS = 50_000_000
+_TIMESTAMP_RESOLUTION_NS = 50_000_000
 _CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
 _EXAMPLES = 5
@@ -80,7 +80,7 @@ class Manifest:
     def __init__(self, tree: Tree) -> None:
         self._root = os.fsencode(tree.path)
         self._max_size = tree.file_mb * 1024 * 1024
-        self._excluded = excluder(tree.exclude)
+        self._excluded = compile_exclusions(tree.exclude)
         self._entries: dict[bytes, _Entry] = {}
         #: Links, special files and files that are too large, each with its real path.
         self.left_out: dict[bytes, str] = {}
@@ -107,7 +107,7 @@ class Manifest:
         waiting = [b""]
         while waiting:  # iterative, so depth is unlimited
             above = waiting.pop()
-            if not os.access(self._full(above), os.W_OK | os.X_OK) and os.path.isdir(self._full(above)):
+            if not os.access(self._full_path(above), os.W_OK | os.X_OK) and os.path.isdir(self._full_path(above)):
                 self._unwritable.add(above or b".")
             for name, status in self._list(above):
                 path = above + b"/" + name if above else name
@@ -122,7 +122,7 @@ class Manifest:
             self.left_out.pop(path, None)
             self._unreadable.discard(path)
             with contextlib.suppress(OSError):  # deleted meanwhile
-                self._record(path, os.stat(self._full(path), follow_symlinks=False), None)
+                self._record(path, os.stat(self._full_path(path), follow_symlinks=False), None)
             after = self._entries.get(path)
             if (before and before.content) != (after and after.content):
                 changed.add(path)
@@ -130,13 +130,13 @@ class Manifest:
 
     def complete(self, paths: set[bytes]) -> set[bytes]:
         """Return the new paths that expect no write: hard links, symlinks and special files."""
-        found = set()
+        finished = set()
         for path in paths:
             with contextlib.suppress(OSError):  # deleted meanwhile
-                status = os.stat(self._full(path), follow_symlinks=False)
+                status = os.stat(self._full_path(path), follow_symlinks=False)
                 if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
-                    found.add(path)
-        return found
+                    finished.add(path)
+        return finished
 
     def has(self, path: bytes) -> bool:
         """Return whether there is a file or directory at a path."""
@@ -163,7 +163,7 @@ class Manifest:
         """Return whether a known file's stamp has changed since the last scan."""
         entry = self._entries.get(path)
         try:
-            return bool(entry and entry.stamp and entry.stamp != stamp_of(os.lstat(self._full(path))))
+            return bool(entry and entry.stamp and entry.stamp != stamp_of(os.lstat(self._full_path(path))))
         except OSError:  # inotify reports deletions
             return False
 
@@ -203,20 +203,20 @@ class Manifest:
         for path, target in sorted(self.left_out.items()):
             if not _may_hold_data(target):
                 continue
-            place = _common_place(target, replicated) if os.path.islink(self._full(path)) else ""
+            place = _common_place(target, replicated) if os.path.islink(self._full_path(path)) else ""
             if place and len(links) < MAX_LINKS:
-                links.append((readable(path), hashlib.sha256(path + b"\0" + os.fsencode(place)).hexdigest()[:16]))
+                links.append((printable_path(path), hashlib.sha256(path + b"\0" + os.fsencode(place)).hexdigest()[:16]))
             else:
                 unprotected.append(path)
         return unprotected, links
 
-    def _full(self, path: bytes) -> bytes:
+    def _full_path(self, path: bytes) -> bytes:
         return self._root + b"/" + path if path else self._root
 
     def _list(self, directory: bytes) -> Iterator[tuple[bytes, os.stat_result]]:
         try:
-            with os.scandir(self._full(directory)) as found:
-                for entry in found:
+            with os.scandir(self._full_path(directory)) as entries:
+                for entry in entries:
                     if not self.is_excluded(entry.name):
                         try:
                             yield entry.name, entry.stat(follow_symlinks=False)
@@ -234,7 +234,7 @@ class Manifest:
             self.directories.add(path)
             return True
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
-            self.left_out[path] = os.fsdecode(os.path.realpath(self._full(path)))
+            self.left_out[path] = os.fsdecode(os.path.realpath(self._full_path(path)))
             return False
         stamp = stamp_of(status)
         if former is not None and former.sure and former.stamp == stamp:
@@ -247,19 +247,19 @@ class Manifest:
         except OSError:
             self._unreadable.add(path)
             content = b"?"
-        sure = time.time_ns() - status.st_ctime_ns > _UNSURE_NS
+        sure = time.time_ns() - status.st_ctime_ns > _TIMESTAMP_RESOLUTION_NS
         self._entries[path] = _Entry(content, copy_mode(status.st_mode), status.st_size, stamp, sure)
         return False
 
     def _digest(self, path: bytes) -> bytes:
-        found = hashlib.sha256()
-        descriptor = os.open(self._full(path), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        digest = hashlib.sha256()
+        descriptor = os.open(self._full_path(path), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             while piece := os.read(descriptor, _CHUNK):
-                found.update(piece)
+                digest.update(piece)
         finally:
             os.close(descriptor)
-        return b"f" + found.digest()
+        return b"f" + digest.digest()
 
 
 def stamp_of(status: os.stat_result) -> Stamp:
@@ -283,4 +283,4 @@ def _common_place(path: str, replicated: Mapping[str, str]) -> str:
 
 
 def _examples(paths: Iterable[bytes]) -> tuple[str, ...]:
-    return tuple(map(readable, sorted(paths)[:_EXAMPLES]))
+    return tuple(map(printable_path, sorted(paths)[:_EXAMPLES]))

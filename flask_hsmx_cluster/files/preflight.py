@@ -13,7 +13,7 @@ from pathlib import Path
 from ..agent.config import AgentConfig
 from ..errors import Finding, RequestRefused
 from ..sentence import Sentence
-from .config import Files, Tree, declared_files, excluder
+from .config import Files, Tree, compile_exclusions, declared_files
 from .ssh import public_key
 from .status import ACCESS_REMEDY
 
@@ -42,13 +42,13 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 Sentence("Install %(package)s.", package=package),
                 blocking=False,
             )
-    if wrong := login_problem(config.state_dir, host_key(files)):
+    if obstacle := login_problem(config.state_dir, host_key(files)):
         yield Finding(
             "files_login",
             Sentence(
                 "The other gateway cannot log in to %(node_name)s to copy files: %(wrong)s.",
                 node_name=config.node_name,
-                wrong=wrong,
+                wrong=obstacle,
             ),
             LOGIN_REMEDY,
             blocking=False,
@@ -72,7 +72,7 @@ def count_files(config: AgentConfig) -> int | None:
 
 
 def _list_files(tree: Tree) -> Iterator[bytes]:
-    excluded = excluder(tree.exclude)
+    excluded = compile_exclusions(tree.exclude)
     directories = [os.fsencode(tree.path)]
     while directories:
         with suppress(OSError), os.scandir(directories.pop()) as entries:  # check_files reports an unreadable tree

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from ..readiness import Proof
 from ..sentence import Sentence
-from .status import IN_FLUX_S
+from .status import RECENT_CHANGE_AGE_S
 
 #: A change may take this long to arrive, s.
 MAX_LAG_S = 3.0
@@ -75,7 +75,7 @@ class Evidence:
             self._full_pass_at = began_at
             return
         self.record_doubt(began_at)
-        keeps_up = comparison.complete and not comparison.unreadable and self._is_in_flux(began_at)
+        keeps_up = comparison.complete and not comparison.unreadable and self._changed_recently(began_at)
         if keeps_up and comparison.pulled_at is not None:
             self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
 
@@ -86,7 +86,7 @@ class Evidence:
             return False
         if last.complete:
             self._retry_interval_s = RETRY_INTERVAL_S
-            due = not last.equal and self._is_in_flux(now) and now - self._full_pass_at > FULL_PASS_AGE_S
+            due = not last.equal and self._changed_recently(now) and now - self._full_pass_at > FULL_PASS_AGE_S
         elif due := now >= self._retry_at:
             self._retry_at = now + self._retry_interval_s
             self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
@@ -133,9 +133,9 @@ class Evidence:
         lags = self._behind_since is not None and now - self._behind_since > MAX_LAG_S
         if lags and last.unreadable:
             return Sentence("The active gateway cannot read all files of directory %(name)s.", name=self._name)
-        if lags or last.pulled_at is None or not (last.equal or last.complete or self._is_in_flux(now)):
+        if lags or last.pulled_at is None or not (last.equal or last.complete or self._changed_recently(now)):
             return Sentence("The passive gateway's copy of directory %(name)s is not up to date.", name=self._name)
         return ""
 
-    def _is_in_flux(self, now: float) -> bool:
-        return now - self._reported_at < IN_FLUX_S
+    def _changed_recently(self, now: float) -> bool:
+        return now - self._reported_at < RECENT_CHANGE_AGE_S

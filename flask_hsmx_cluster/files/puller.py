@@ -38,11 +38,11 @@ _VANISHED = 24
 _DELETE_LIMIT = 25
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
-_LONGEST_LINE = 16384
+_MAX_LINE_LENGTH = 16384
 #: With more queued paths than this, a full pass is run instead.
 MAX_PATHS = 2000
 #: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
-PASSES_AT_ONCE = 4
+MAX_CONCURRENT_PASSES = 4
 #: rsync's harmless errors. A file truncated during the transfer triggers another pass. The modes of holding
 #: directories do not matter.
 _HARMLESS = re.compile(
@@ -87,7 +87,7 @@ class PullResult:
     aside: str = ""
     host: str = ""
 
-    def remember(self, former: PullResult | None) -> None:
+    def carry_over(self, former: PullResult | None) -> None:
         """Carry over the previous pass's findings that this pass did not check."""
         if former is None:
             return
@@ -116,21 +116,25 @@ class PullProgress:
 class Puller:
     """Updates the local copies while this gateway is passive.
 
-    :param here: returns the number of local files in a tree; blocks until its first scan.
+    :param count_files: returns the number of local files in a tree; blocks until its first scan.
     :param on_done: called with a tree's name after each pass.
     """
 
     def __init__(
-        self, rsync: str, state: StateFiles, here: Callable[[str], int], on_done: Callable[[str], None] = lambda _: None
+        self,
+        rsync: str,
+        state: StateFiles,
+        count_files: Callable[[str], int],
+        on_done: Callable[[str], None] = lambda _: None,
     ) -> None:
         self._rsync = rsync
         self._state = state
-        self._file_count = here
+        self._file_count = count_files
         self._on_done = on_done
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
+        self._queued: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
         self._complete: set[str] = set()  # the last full pass left nothing out, and no pass has failed since
@@ -170,12 +174,12 @@ class Puller:
         """Abort all passes, and accept no more until configured as passive."""
         with self._lock:
             self._passive = False
-            self._wanted.clear()
+            self._queued.clear()
             self._allowed.clear()
             for process in self._processes:
                 _kill(process)
 
-    def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
+    def queue_passes(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
         """Queue passes.
 
         :param trees: the changed paths by tree name; None requests a full pass. An empty list only tries the way.
@@ -187,8 +191,8 @@ class Puller:
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
                 # Named files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
-                paths = merge_paths(self._wanted.get((name, False), set()), trees[name])
-                self._wanted[name, paths is None] = paths
+                paths = merge_paths(self._queued.get((name, False), set()), trees[name])
+                self._queued[name, paths is None] = paths
                 if repair:
                     self._repair.add(name)
             self._lock.notify_all()
@@ -207,17 +211,17 @@ class Puller:
     @property
     def busy(self) -> bool:
         """Whether a pass is running or queued."""
-        return bool(self._running or self._wanted)
+        return bool(self._running or self._queued)
 
     def run(self) -> None:
         """Run queued passes indefinitely. May be called from several threads."""
         while True:
-            tree, paths, repair = self._next()
+            tree, paths, repair = self._wait_for_pass()
             name = tree.name
             began = boot_time_s()
             result = PullResult(whole=paths is None)
             try:
-                self._pass(tree, paths, repair, result)
+                self._run_pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
             except Stopped:
                 result.whole = False  # incomplete, but not an error
@@ -231,7 +235,7 @@ class Puller:
                 self._complete.discard(name)
             elif result.whole:
                 self._complete.add(name)
-            result.remember(self.results.get(name))
+            result.carry_over(self.results.get(name))
             result.at = boot_time_s()
             result.seconds = boot_time_s() - began
             with self._lock:
@@ -240,13 +244,13 @@ class Puller:
                 self._lock.notify_all()
             self._on_done(name)
 
-    def _next(self) -> tuple[Tree, set[str] | None, bool]:
+    def _wait_for_pass(self) -> tuple[Tree, set[str] | None, bool]:
         """Wait for a pass that can begin; return its tree, its paths, and whether contents are compared."""
         with self._lock:
-            while not (due := [key for key in self._wanted if key[0] not in self._running]):
+            while not (due := [key for key in self._queued if key[0] not in self._running]):
                 self._lock.wait()
             name = due[0][0]
-            paths = self._wanted.pop(due[0])
+            paths = self._queued.pop(due[0])
             if name in self._fresh:
                 paths = None
             if repair := paths is None and name in self._repair:
@@ -257,7 +261,7 @@ class Puller:
     def report(self) -> PullReport:
         with self._lock:
             progress = next(iter(self._running.values()), None)  # the oldest
-            in_full_pass = {name for name, whole in self._wanted if whole} | {
+            in_full_pass = {name for name, whole in self._queued if whole} | {
                 name for name, run in self._running.items() if run.whole
             }
         return {
@@ -271,7 +275,7 @@ class Puller:
 
     # -- one pass ---------------------------------------------------------------------------------------------
 
-    def _pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
+    def _run_pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
         failures = []
         tree = self._state.locate(tree)
         for source in self._sources:
@@ -304,21 +308,21 @@ class Puller:
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
         # first: the scan writes the rules
-        here = self._file_count(tree.name)
+        local_files = self._file_count(tree.name)
         former = self.results.get(tree.name)
         files = str(self._state.rules(tree)), str(self._state.protected(tree))
-        dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
+        dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
         mode_problem = self._apply_modes(tree, changes)  # first, so that no new content lands in an open file
-        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
         plan = dry_run.planned(changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since})
         _require_space(tree, plan.size)
         with self._lock:
             asks = dry_run.needs_approval(
                 plan.deleted_files,
-                here,
+                local_files,
                 self._allowed.get(tree.name, 0),
-                self._deleted_lately(tree.name),
+                self._count_recent_deletions(tree.name),
                 bool(former and former.asks),
             )
             progress = self._running[tree.name]
@@ -326,11 +330,11 @@ class Puller:
             progress.of_size = plan.size
         if asks:
             result.asks = plan.deleted_files
-            result.of = here
+            result.of = local_files
             result.examples = plan.examples
         archive = self._archives[tree.name]
         if tree.name not in self._fresh:
-            self._note_new(tree, plan.coming)
+            self._record_new_files(tree, plan.coming)
         elif not asks:
             archive.begin_set()
         displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
@@ -339,7 +343,7 @@ class Puller:
         with self._archiving(tree, result) as (holding, received):
             if any(item.update != "." for item in changes):
                 limit = 0 if asks else plan.deletions
-                argv = pull(self._rsync, source, tree, *files, delete_most=limit, backup_dir=holding, checksum=repair)
+                argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
                 self._transfer(argv, tree, result, received)
         # A default ACL may have masked the modes of new entries.
         mode_problem = self._apply_modes(tree, changes) if mode_problem or received else ""
@@ -368,14 +372,14 @@ class Puller:
             except (FileNotFoundError, NotADirectoryError):
                 continue  # the transfer creates it
             except OSError as error:
-                path = dry_run.readable(item.path)
+                path = dry_run.printable_path(item.path)
                 why = cause_of(error)
                 problem = problem or Sentence("The mode of %(path)s cannot be set: %(why)s.", path=path, why=why)
         return problem
 
     def _require_archive_space(self, tree: Tree, size: int) -> None:
         directory = self._state.directory
-        if size and not _same_disk(tree.path, directory) and not dry_run.has_space(size, _free(str(directory))):
+        if size and not _same_disk(tree.path, directory) and not dry_run.has_space(size, _free_bytes(str(directory))):
             raise ClusterError(
                 Sentence(
                     "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
@@ -400,31 +404,31 @@ class Puller:
         try:
             yield holding, received
         finally:
-            result.aside = archive.sort_out(tree.path) or result.aside
+            result.aside = archive.empty_holding(tree.path) or result.aside
         for path in received:
             archive.record_replica(tree.path, path, since_ns)
 
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.Item]:
         """Run a dry run while still pulling named files. Return the changes that are left."""
         if tree.name in self._fresh:
-            return list(dry_run.items(self._lines(dry, b"", result)))
+            return list(dry_run.items(self._run_rsync(dry, b"", result)))
         key = (tree.name, False)
         named = set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
-            lines = executor.submit(lambda: list(self._lines(dry, b"", result)))
+            lines = executor.submit(lambda: list(self._run_rsync(dry, b"", result)))
             lines.add_done_callback(lambda _: self._wake())
             while not lines.done():
                 with self._lock:
-                    self._lock.wait_for(lambda: lines.done() or key in self._wanted)
+                    self._lock.wait_for(lambda: lines.done() or key in self._queued)
                     if tree.name in self._fresh:  # this gateway was active meanwhile
                         raise Stopped("ended")
-                    paths = self._wanted.pop(key, None)
+                    paths = self._queued.pop(key, None)
                 if paths:
                     began = boot_time_s()
                     try:
                         self._pull_paths(tree, source, paths, result)
                     except SourceUnreachable:  # retry over the next link
-                        self.want(self._sources, {tree.name: sorted(paths)})
+                        self.queue_passes(self._sources, {tree.name: sorted(paths)})
                         raise
                     named.update(map(os.fsencode, paths))
                     self._pulled_at[tree.name] = began
@@ -436,37 +440,37 @@ class Puller:
         with self._lock:
             self._lock.notify_all()
 
-    def _deleted_lately(self, name: str) -> int:
-        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
+    def _count_recent_deletions(self, name: str) -> int:
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
         self._deleted[name] = [entry for entry in self._deleted.get(name, []) if entry[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
-    def _note_new(self, tree: Tree, coming: Iterable[bytes]) -> None:
+    def _record_new_files(self, tree: Tree, coming: Iterable[bytes]) -> None:
         """Remember a few new names. Log rotation creates short-lived files, whose deletion needs no approval."""
         root = os.fsencode(tree.path)
         new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(root, path))}
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
-        self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
+        self._new[tree.name] = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
         files = str(self._state.rules(tree)), str(self._state.protected(tree))
         names = sorted(map(os.fsencode, paths))
         if not names:
             _require_space(tree, 0)
-        self._note_new(tree, names)
+        self._record_new_files(tree, names)
         self._archives[tree.name].forget_changed(tree.path, names)
         with self._archiving(tree, result) as (holding, received):
             argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
             self._transfer(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
     def _transfer(
-        self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], given: bytes = b""
+        self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], input_data: bytes = b""
     ) -> None:
         try:
-            with contextlib.closing(self._lines(argv, given, result)) as lines:
+            with contextlib.closing(self._run_rsync(argv, input_data, result)) as lines:
                 for line in lines:
-                    if (how_far := dry_run.progress(line)) is not None:
-                        self._arrived(tree, *how_far, result)
+                    if (counts := dry_run.progress(line)) is not None:
+                        self._record_progress(tree, *counts, result)
                     for item in dry_run.items([line]):
                         if item.is_received:
                             received.append(item.path)
@@ -478,21 +482,21 @@ class Puller:
             _remove_staging(tree)  # partial files would block a full disk
             raise
 
-    def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
+    def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
         """Record progress and check free space: more may arrive than the dry run predicted."""
         result.files = files
         result.size = size
         progress = self._running[tree.name]
         progress.files = files
         progress.size = size
-        if not dry_run.has_space(0, _free(tree.path)):
+        if not dry_run.has_space(0, _free_bytes(tree.path)):
             raise ClusterError(
                 Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
                 Sentence("Free some disk space."),
             )
 
-    def _lines(
-        self, argv: list[str], given: bytes = b"", result: PullResult | None = None
+    def _run_rsync(
+        self, argv: list[str], input_data: bytes = b"", result: PullResult | None = None
     ) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
@@ -500,7 +504,7 @@ class Puller:
         :raises ClusterError: the error is local.
         """
         with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as stdin:
-            stdin.write(given)
+            stdin.write(input_data)
             stdin.seek(0)
             with self._lock:
                 if not self._passive:
@@ -517,7 +521,7 @@ class Puller:
             assert process.stdout is not None
             try:
                 with process.stdout as output:
-                    yield from _split(output.fileno())
+                    yield from _read_lines(output.fileno())
                 code = process.wait()
             finally:
                 with self._lock:
@@ -556,9 +560,9 @@ def _environment() -> dict[str, str]:
 
 def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
     """Merge queued and newly changed paths. None stands for the whole tree."""
-    if waiting is None or paths is None or len(found := waiting.union(paths)) > MAX_PATHS:
+    if waiting is None or paths is None or len(merged := waiting.union(paths)) > MAX_PATHS:
         return None
-    return found
+    return merged
 
 
 def _remove_staging(tree: Tree) -> None:
@@ -566,20 +570,20 @@ def _remove_staging(tree: Tree) -> None:
     waiting = [tree.path]
     while waiting:  # iterative, so depth is unlimited
         directory = waiting.pop()
-        with contextlib.suppress(OSError), os.scandir(directory) as found:
-            for entry in found:
+        with contextlib.suppress(OSError), os.scandir(directory) as entries:
+            for entry in entries:
                 if entry.name == STAGING:
                     shutil.rmtree(entry.path, ignore_errors=True)
                 elif entry.is_dir(follow_symlinks=False):
                     waiting.append(entry.path)
 
 
-def _split(descriptor: int) -> Iterator[str]:
+def _read_lines(descriptor: int) -> Iterator[str]:
     """Yield lines ended by LF or, for progress, CR. Overlong lines are truncated."""
     rest = b""
     while data := os.read(descriptor, 65536):
         *lines, rest = (rest + data).replace(b"\r", b"\n").split(b"\n")
-        rest = rest[-_LONGEST_LINE:]
+        rest = rest[-_MAX_LINE_LENGTH:]
         yield from (line.decode(errors="replace") for line in lines if line)
     if rest:
         yield rest.decode(errors="replace")
@@ -601,7 +605,7 @@ def _writing(tree: Tree) -> Iterator[None]:
 
 
 def _require_space(tree: Tree, size: int) -> None:
-    if dry_run.has_space(size, _free(tree.path)):
+    if dry_run.has_space(size, _free_bytes(tree.path)):
         return
     if size:
         text = Sentence(
@@ -617,6 +621,6 @@ def _same_disk(path: str, other: Path) -> bool:
     return os.stat(path).st_dev == os.stat(other).st_dev
 
 
-def _free(path: str) -> int:
-    found = os.statvfs(path)
-    return found.f_bavail * found.f_frsize
+def _free_bytes(path: str) -> int:
+    usage = os.statvfs(path)
+    return usage.f_bavail * usage.f_frsize

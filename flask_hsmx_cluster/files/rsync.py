@@ -33,9 +33,9 @@ _REFUSED = (
     "log-file",
 )
 #: I/O timeout.
-MAX_SILENT_S = 10
+IO_TIMEOUT_S = 10
 #: Connect timeout, after which the next link is tried.
-MAX_CONNECT_S = 3
+CONNECT_TIMEOUT_S = 3
 #: Changes, permissions, operation, size and name of each entry that is received, changed or deleted.
 OUT_FORMAT = "%i%B %o %l %n"
 
@@ -62,7 +62,7 @@ class Source:
         if self.shell:
             return [f"--rsh={self.shell}", f"{host}::{tree}/"]
         own = [f"--address={self.local}"] if self.local else []
-        own.append(f"--contimeout={MAX_CONNECT_S}")
+        own.append(f"--contimeout={CONNECT_TIMEOUT_S}")
         return [f"--port={self.port}", f"--password-file={self.password_file}", *own, f"{USER}@{host}::{tree}/"]
 
 
@@ -82,7 +82,7 @@ def serve_text(
         "munge symlinks = yes",
         "max connections = 8",
         f"lock file = {lock_file}",
-        f"timeout = {3 * MAX_SILENT_S}",
+        f"timeout = {3 * IO_TIMEOUT_S}",
         "transfer logging = no",
         "max verbosity = 1",
         "reverse lookup = no",
@@ -107,7 +107,7 @@ def pull(
     *,
     paths: bool = False,
     dry: bool = False,
-    delete_most: int = 0,
+    max_deletions: int = 0,
     backup_dir: str = "",
     checksum: bool = False,
 ) -> list[str]:
@@ -120,7 +120,7 @@ def pull(
     :param protected: the filter file of paths that may be replaced but not deleted.
     :param paths: only copy the NUL-terminated paths on standard input.
     :param dry: make a dry run.
-    :param delete_most: the maximum number of deletions.
+    :param max_deletions: the maximum number of deletions.
     :param backup_dir: the backup directory for replaced and deleted files; empty for no backup.
     :param checksum: compare contents instead of sizes and times.
     """
@@ -136,7 +136,7 @@ def pull(
         f"--chmod={RSYNC_CHMOD}",
         f"--exclude-from={rules}",
         f"--max-size={tree.file_mb}m",
-        f"--timeout={MAX_SILENT_S}",
+        f"--timeout={IO_TIMEOUT_S}",
         "--no-motd",
         f"--out-format={OUT_FORMAT}",
         "--outbuf=L",
@@ -149,8 +149,8 @@ def pull(
     if paths:
         # These files have changed, even if size and mtime (in seconds) have not.
         argv += ["--from0", "--files-from=-", "--ignore-missing-args", "--ignore-times"]
-    if delete_most:
-        argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={delete_most}"]
+    if max_deletions:
+        argv += [f"--filter=merge {protected}", "--delete-delay", f"--max-delete={max_deletions}"]
     if backup_dir and not dry:
         argv += ["--backup", f"--backup-dir={backup_dir}"]
     if checksum:

@@ -26,12 +26,12 @@ def public_key(text: object) -> str:
 
     :raises RequestRefused: it is invalid.
     """
-    found = _KEY.match(text) if isinstance(text, str) else None
-    if found is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[found.end() :])):
+    match = _KEY.match(text) if isinstance(text, str) else None
+    if match is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[match.end() :])):
         raise RequestRefused(
             Sentence("The ssh public key is invalid."), Sentence("Install the same version on both gateways.")
         )
-    return f"{found[1]} {found[2]}"
+    return f"{match[1]} {match[2]}"
 
 
 def serve_command(rsync: str, configuration: str) -> str:

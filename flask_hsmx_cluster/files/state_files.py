@@ -77,7 +77,7 @@ class StateFiles:
         """Return the filter file that protects uncopied paths from deletion."""
         return self.directory / f"{tree.name}.protected"
 
-    def leave_out(self, tree: Tree, paths: Iterable[bytes]) -> None:
+    def exclude_paths(self, tree: Tree, paths: Iterable[bytes]) -> None:
         """Exclude a tree's links and other uncopied paths from sending and from deletion.
 
         Otherwise rsync would follow a link in a requested path. If the rules cannot be written, nothing is sent.

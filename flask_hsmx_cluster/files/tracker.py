@@ -22,27 +22,27 @@ from .manifest import Manifest, Stamp, Summary
 from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
-POLLED = 16
+POLL_BATCH_SIZE = 16
 #: The kernel flushes a dirty page within 35 s. Until then it can change without new timestamps.
-DIRTY_S = 45.0
+MAX_DIRTY_AGE_S = 45.0
 #: A file closed by one writer may be mapped by another. This many recently closed files, up to this size, count as
 #: open.
-CLOSED = 4
-CLOSED_SIZE = 1024 * 1024
+MAX_CLOSED_FILES = 4
+MAX_CLOSED_SIZE = 1024 * 1024
 #: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
-WRITTEN_PER_S = 20_000_000
+WRITTEN_BYTES_PER_S = 20_000_000
 #: Rate limit for rereading all files that may have dirty pages, bytes/s.
-POLLED_PER_S = 10_000_000
+POLLED_BYTES_PER_S = 10_000_000
 #: A new file counts without a write after this long. Most are written at once, and need no empty copy.
-UNWRITTEN_S = 0.5
+EMPTY_FILE_DELAY_S = 0.5
 #: Delay after an event, since saving a file causes several.
-SETTLE_S = 0.01
+EVENT_DELAY_S = 0.01
 #: Continuous changes are batched for this long.
-GATHER_S = 0.2
+BATCH_INTERVAL_S = 0.2
 #: How often the active gateway polls for changes that the kernel does not report, s.
 POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
-IDLE_S = 1.0
+IDLE_INTERVAL_S = 1.0
 #: Full scans catch what inotify misses. Their shortest interval, s, and the share of a processor that they may use.
 SCAN_INTERVAL_S = 20.0
 SCAN_SHARE = 0.0005
@@ -66,7 +66,7 @@ class OpenFiles:
         self._written: set[bytes] = set()  # and not read since
         self._changed_at: dict[bytes, float] = {}  # of files that were not closed since
         self._created_at: dict[bytes, float] = {}  # of files that were neither written nor closed since
-        self._closed: deque[tuple[bytes, float]] = deque(maxlen=CLOSED)
+        self._closed: deque[tuple[bytes, float]] = deque(maxlen=MAX_CLOSED_FILES)
         self._opened: list[bytes] = []
         self._turn: list[bytes] = []
         self._reread_at = float("-inf")
@@ -91,7 +91,7 @@ class OpenFiles:
     def unwritten(self, changes: Changes, now: float) -> set[bytes]:
         """Record new files; return those that stay open and empty, as a DHCP server's does until the first lease."""
         self._created_at.update(dict.fromkeys(changes.created, now))
-        due = {path for path, at in self._created_at.items() if now - at >= UNWRITTEN_S}
+        due = {path for path, at in self._created_at.items() if now - at >= EMPTY_FILE_DELAY_S}
         for path in due | changes.written | changes.touched:
             self._created_at.pop(path, None)
         return due - changes.written
@@ -101,27 +101,31 @@ class OpenFiles:
 
         :param opened: files opened since the last call, in order.
         """
-        self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < DIRTY_S}
+        self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < MAX_DIRTY_AGE_S}
         others = [path for path in opened if path not in self._changed_at]  # the poll itself opens the rest
-        self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLLED]
+        self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLL_BATCH_SIZE]
         self._turn = self._turn or self._manifest.paths()
-        polled = {*self._opened, *self._turn[-POLLED:]}
-        del self._turn[-POLLED:]
-        found = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
-        self.changed(found, now)
-        closed = {path for path, at in self._closed if now - at < DIRTY_S and self._manifest.size(path) <= CLOSED_SIZE}
+        polled = {*self._opened, *self._turn[-POLL_BATCH_SIZE:]}
+        del self._turn[-POLL_BATCH_SIZE:]
+        suspects = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
+        self.changed(suspects, now)
+        closed = {
+            path
+            for path, at in self._closed
+            if now - at < MAX_DIRTY_AGE_S and self._manifest.size(path) <= MAX_CLOSED_SIZE
+        }
         dirty = (self._changed_at.keys() | closed) - self._written
-        if now - self._reread_at >= sum(map(self._manifest.size, dirty)) / POLLED_PER_S:
+        if now - self._reread_at >= sum(map(self._manifest.size, dirty)) / POLLED_BYTES_PER_S:
             self._reread_at = now
-            found |= dirty
-        return found
+            suspects |= dirty
+        return suspects
 
     def changed(self, paths: Iterable[bytes], now: float) -> None:
         """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
     def _is_due(self, path: bytes, now: float) -> bool:
-        return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_PER_S
+        return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_BYTES_PER_S
 
 
 class Tracker:
@@ -158,9 +162,9 @@ class Tracker:
         while not self._ended:
             began = boot_time_s()
             if self.catch_up(began):
-                time.sleep(max(0.0, began + GATHER_S - boot_time_s()))
-            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.waiting else IDLE_S):
-                time.sleep(SETTLE_S)
+                time.sleep(max(0.0, began + BATCH_INTERVAL_S - boot_time_s()))
+            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.waiting else IDLE_INTERVAL_S):
+                time.sleep(EVENT_DELAY_S)
         with self._lock:
             self._watch.close()
 
@@ -176,15 +180,15 @@ class Tracker:
             changes = self._watch.take()
             whole = self._relocate() or changes.whole or now - self._read_at > self._scan_interval_s()
             changed, new_modes = self._update(changes, now) if self._location else (set(), False)
-            there = set(filter(self._manifest.has, changed))
-            if there:
-                self._on_change(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
-            if (whole and self._read(now)) or changed - there or new_modes:  # deletions and modes need a full pass
+            existing = set(filter(self._manifest.has, changed))
+            if existing:
+                self._on_change(self._tree.name, existing)  # first: a full pass is slow and trusts sizes and times
+            if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)
             self.checked_at = now
             return changes != Changes()
 
-    def stamps_if(self, digest: str) -> dict[bytes, Stamp]:
+    def stamps_for_digest(self, digest: str) -> dict[bytes, Stamp]:
         """Return the files' stamps if the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
             return {}
@@ -224,27 +228,27 @@ class Tracker:
         """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
         manifest = self._manifest
         written = self._open.written(changes, now)
-        looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
-        looked |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
+        candidates = written | changes.touched | manifest.complete(changes.created - changes.touched)
+        candidates |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
         suspects: set[bytes] = set()
-        if self.polls and now - self._polled_at >= GATHER_S:
+        if self.polls and now - self._polled_at >= BATCH_INTERVAL_S:
             self._polled_at = now
-            suspects = self._open.suspects(self._watch.opened(), now) - looked
-        modes = manifest.modes(looked | suspects)
-        left_out = dict(manifest.left_out) if looked else manifest.left_out
+            suspects = self._open.suspects(self._watch.opened(), now) - candidates
+        modes = manifest.modes(candidates | suspects)
+        left_out = dict(manifest.left_out) if candidates else manifest.left_out
         # A file rewritten with the same content may have been copied half-written.
-        changed = manifest.update(looked) | set(filter(manifest.has, written))
+        changed = manifest.update(candidates) | set(filter(manifest.has, written))
         unreported = manifest.update(suspects)
         self._open.changed(unreported, now)
         changed |= unreported
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
-        if looked or changed:  # update rsync's filter rules before the peer is notified
-            self._state.leave_out(self._tree, manifest.left_out)
+        if candidates or changed:  # update rsync's filter rules before the peer is notified
+            self._state.exclude_paths(self._tree, manifest.left_out)
         if changed or new_modes or left_out != manifest.left_out:
-            self.summary = self._summarised()
+            self.summary = self._summarise()
         return changed, new_modes
 
-    def _read(self, now: float) -> bool:
+    def _scan(self, now: float) -> bool:
         """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
         manifest = self._manifest
         before = self.summary, manifest.directories
@@ -260,15 +264,15 @@ class Tracker:
                 break
         else:
             manifest.clear()
-        self._state.leave_out(self._tree, manifest.left_out)
-        self.summary = self._summarised()
+        self._state.exclude_paths(self._tree, manifest.left_out)
+        self.summary = self._summarise()
         self._read_at = now
         # A scan that hashes new files says little about the next one.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before
 
-    def _summarised(self) -> Summary:
+    def _summarise(self) -> Summary:
         if self._refusal:
             return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
         if not self._location:

@@ -9,15 +9,15 @@ from ..alarms import Alarm
 from ..linux.clock import boot_time_s
 from ..sentence import Sentence, joined
 from .config import Tree
-from .dry_run import DELETIONS_PART, MAX_DELETIONS
+from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from .peer_api import TreeDetails
-from .status import ACCESS_REMEDY, Seen, tree_state
+from .status import ACCESS_REMEDY, SyncState, tree_status
 from .worker_api import SummaryJson
 
 
-def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
+def tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
     """Yield the alarms of a tree on this gateway."""
-    state = tree_state(tree.name, tree.path, role, seen, boot_time_s())
+    state = tree_status(tree.name, tree.path, role, sync_state, boot_time_s())
     if state["state"] == "asks_there":
         yield Alarm(
             f"peer_files_asks_{tree.name}",
@@ -38,7 +38,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             asks=f"{state['asks']:,}",
             of=f"{state['of']:,}",
             name=tree.name,
-            share=f"{DELETIONS_PART:.0%}",
+            share=f"{MAX_DELETED_FRACTION:.0%}",
             limit=f"{MAX_DELETIONS:,}",
         )
         yield Alarm(
@@ -58,7 +58,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
             state["remedy"] or Sentence("It is retried automatically."),
         )
-    summary = seen.shown.get("trees", {}).get(tree.name, {})
+    summary = sync_state.report.get("trees", {}).get(tree.name, {})
     if summary.get("problem"):
         yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
     elif state["state"] == "absent":
@@ -92,7 +92,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             ),
             ACCESS_REMEDY,
         )
-    if role == "active" and (skipped := _skipped(summary, seen.details.get(tree.name))):
+    if role == "active" and (skipped := _skipped(summary, sync_state.details.get(tree.name))):
         yield Alarm(
             f"files_skipped_{tree.name}",
             "warning",

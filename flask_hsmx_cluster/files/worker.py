@@ -26,7 +26,7 @@ from ..values import write
 from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from .config import STEPS_SOCKET, Files, reportable_paths
 from .manifest import Summary
-from .puller import PASSES_AT_ONCE, Puller
+from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, daemon
 from .ssh import remote_shell
 from .state_files import StateFiles
@@ -49,8 +49,8 @@ Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 REPORT_INTERVAL_S = 0.04
 #: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
-LAST_WRITES_S = 0.4
-RECENT_S = 2.0
+DELIVERY_TIMEOUT_S = 0.4
+RECENT_WRITE_AGE_S = 2.0
 #: Hashing must not compete with the heartbeat.
 NICENESS = 5
 #: Time between SIGTERM and SIGKILL for an rsync daemon.
@@ -89,9 +89,9 @@ def _accept_steps(listener: socket.socket, steps: Steps) -> None:
 class FilesWorker:
     """Handles the agent's requests."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt = prompt
-        self._patient = patient
+    def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
@@ -108,7 +108,7 @@ class FilesWorker:
 
     def run(self) -> None:
         """Serve until the agent disconnects."""
-        WorkerDispatcher(self).serve(self._patient)
+        WorkerDispatcher(self).serve(self._slow_socket)
 
     # -- requests ---------------------------------------------------------------------------------------------
 
@@ -117,39 +117,41 @@ class FilesWorker:
         declared = Files.from_json(request.files)
         keys = request.peer
         role = request.role
-        way = request.way
+        transport = request.way
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError(Sentence("rsync is not installed: files are not copied."), Sentence("Install rsync."))
         self._state = self._state or StateFiles(request.state_dir)
         key, secret = self._state.make_keys()
-        self._state.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
+        self._state.write(declared.trees, keys, declared.ssh_port, transport == "ssh", rsync)
         if self._puller is None:
-            self._puller = Puller(rsync, self._state, self._files_here, self._pulled)
-            for _ in range(PASSES_AT_ONCE):
+            self._puller = Puller(rsync, self._state, self._count_files, self._report_pass)
+            for _ in range(MAX_CONCURRENT_PASSES):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
-            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
+            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver_last_writes}
             serve_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
-        self._transport = way
+        self._transport = transport
         self._role = role
         if declared != self._files:
             self._track(declared, self._state)
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
-        self._keep_daemons(rsync, request.own if way == "rsync" and keys.addresses else [], declared.rsync_port)
+        self._reconcile_daemons(
+            rsync, request.own if transport == "rsync" and keys.addresses else [], declared.rsync_port
+        )
         return {"key": key, "secret": secret}
 
     @handles(RevokeAccess)
     def revoke_access(self, request: RevokeAccess) -> None:
-        self._keep_daemons("", [], 0)
+        self._reconcile_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
         StateFiles(request.state_dir).forget()
 
-    def _keep_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
+    def _reconcile_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
             if address not in addresses or self._daemons[address].poll() is not None:
                 former = self._daemons.pop(address)
@@ -168,11 +170,11 @@ class FilesWorker:
 
     @handles(GetReport)
     def get_report(self, request: GetReport) -> WorkerReport:
-        if (there := request.there) is not None:
+        if (peer_digests := request.there) is not None:
             with self._compared:
-                self._peer_digests = there
+                self._peer_digests = peer_digests
                 self._compared.notify_all()
-            self._take_digests(there)
+            self._confirm_replicas(peer_digests)
         known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
         return {
             "incarnation": self._incarnation,
@@ -183,12 +185,12 @@ class FilesWorker:
             **(self._puller.report() if self._puller else PullReport()),
         }
 
-    def _take_digests(self, digests: dict[str, str]) -> None:
+    def _confirm_replicas(self, digests: dict[str, str]) -> None:
         for name, tracker in self._trackers.items():
             tracker.peer_digest = digests.get(name, "")
             summary = tracker.summary
             is_new = self._role == "passive" and summary is not self._confirmed.get(name)
-            if is_new and self._puller and (stamps := tracker.stamps_if(tracker.peer_digest)):
+            if is_new and self._puller and (stamps := tracker.stamps_for_digest(tracker.peer_digest)):
                 self._puller.confirm(name, stamps)
                 self._confirmed[name] = summary
 
@@ -210,7 +212,7 @@ class FilesWorker:
             else:
                 password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
-        self._puller.want(sources, request.trees, request.repair)
+        self._puller.queue_passes(sources, request.trees, request.repair)
 
     @handles(AllowDeletions)
     def allow_deletions(self, request: AllowDeletions) -> None:
@@ -226,32 +228,32 @@ class FilesWorker:
         self._files = files
         self._trackers = trackers
         for tracker in trackers.values():
-            threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
+            threading.Thread(target=_track_or_exit, args=(tracker,), name="watch", daemon=True).start()
 
-    def _files_here(self, tree: str) -> int:
+    def _count_files(self, tree: str) -> int:
         """Return the number of local files in a tree, waiting for its first scan."""
         tracker = self._trackers[tree]
         tracker.known.wait()
         return tracker.summary.files
 
-    def _pulled(self, tree: str) -> None:
+    def _report_pass(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting
             tracker.catch_up(boot_time_s())
         self._send(TreeEvent(event="pulled", tree=tree))
 
-    def _deliver(self) -> None:
+    def _deliver_last_writes(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
         began = boot_time_s()
         trackers = self._trackers
         for tracker in trackers.values():
             tracker.catch_up(began)
-        late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_S]
+        late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_WRITE_AGE_S]
 
         def delivered() -> bool:
             return all(self._peer_digests.get(name) == trackers[name].summary.digest for name in late)
 
         with self._compared:
-            if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
+            if not self._compared.wait_for(delivered, began + DELIVERY_TIMEOUT_S - boot_time_s()):
                 log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
@@ -269,10 +271,10 @@ class FilesWorker:
 
     def _send(self, event: ChangedEvent | TreeEvent) -> None:
         with suppress(OSError):  # the main loop notices a disconnected agent
-            self._prompt.write(event)
+            self._fast_socket.write(event)
 
 
-def _track_or_end(tracker: Tracker) -> None:
+def _track_or_exit(tracker: Tracker) -> None:
     """Run a tracker. If it fails, all reports would be stale: exit, so that the agent restarts the worker."""
     try:
         tracker.run()
@@ -282,11 +284,11 @@ def _track_or_end(tracker: Tracker) -> None:
 
 
 def main() -> None:
-    lines = sockets_to_agent()
+    sockets = sockets_to_agent()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)
     for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
-    FilesWorker(*lines).run()
+    FilesWorker(*sockets).run()
     os._exit(0)

@@ -99,7 +99,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
 
     :raises ConfigError: one cannot be read.
     """
-    found = []
+    accept_rules = []
     for number, rule in enumerate(rules, 1):
         try:
             if not isinstance(rule, Mapping):
@@ -112,7 +112,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             sources = (ip_network(source, strict=False),) if source else ()
             note = _printable(str(rule.get("note") or ""))
             where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
-            found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
+            accept_rules.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
             raise ConfigError(
                 Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
@@ -122,7 +122,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
                     "for_others."
                 ),
             ) from None
-    return found
+    return accept_rules
 
 
 class _UnsupportedRule(Exception):
@@ -138,7 +138,7 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     :param listing: the parsed JSON; any shape is tolerated.
     :param but: names of tables to skip.
     """
-    others = {
+    other_chains = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
         for chain in _objects(listing, "chain")
         if chain.get("hook") not in (None, "input")
@@ -146,19 +146,19 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     sets = {
         (item.get("family"), item.get("table"), item.get("name")): item.get("elem") for item in _objects(listing, "set")
     }
-    found: list[Allowed] = []
+    accept_rules: list[Allowed] = []
     for rule in _objects(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
-        if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
+        if place in other_chains or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
         try:
-            found += _parse_rule(
+            accept_rules += _parse_rule(
                 rule,
                 {name: elements for (family, table, name), elements in sets.items() if (family, table) == place[:2]},
             )
         except (_UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
             continue
-    return found
+    return accept_rules
 
 
 def closes(listing: Any) -> bool:
@@ -256,8 +256,8 @@ def _objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
 
 
 def _items(data: Any, key: str) -> list[Any]:
-    found = data.get(key) if isinstance(data, dict) else None
-    return found if isinstance(found, list) else []
+    items = data.get(key) if isinstance(data, dict) else None
+    return items if isinstance(items, list) else []
 
 
 def _printable(text: str) -> str:

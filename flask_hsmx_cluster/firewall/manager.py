@@ -60,19 +60,19 @@ class FirewallManager(Manager):
 
     def periodic_jobs(self) -> Periodic:
         period_s = TABLE_INTERVAL_S if self.table.wanted else TABLE_OFF_INTERVAL_S
-        return {"own packet rules": (period_s, self.keep_table)}
+        return {"own packet rules": (period_s, self.maintain_table)}
 
     def alarms(self) -> list[Alarm]:
         return self.table.alarms()
 
     def follow_settings(self, coming: RevisionState | None) -> None:
         if self.table.wanted:
-            self.keep_table(coming)
+            self.maintain_table(coming)
 
     def expect_addresses(self, addresses: Sequence[str]) -> None:
         if self.table.wanted:
             self.table.expect(addresses)
-            self.keep_table()
+            self.maintain_table()
 
     def _firmwares(self) -> list[str]:
         """Return the firmware versions of both gateways, as far as they are known; this one's first."""
@@ -92,17 +92,17 @@ class FirewallManager(Manager):
             rsync=declared_files(config.files).rsync_port,
         )
 
-    def keep_table(self, coming: RevisionState | None = None) -> str:
+    def maintain_table(self, coming: RevisionState | None = None) -> str:
         """Bring our own packet rules in line with the settings in force, and those that are about to be."""
         if not self.table.wanted:
-            return self.table.keep((), ())
+            return self.table.apply((), ())
         revisions = [
             revision
             for revision_state in (self._cluster.revision_state(), coming)
             if revision_state is not None
             for revision in (revision_state.applied, revision_state.prepared, revision_state.there)
         ]
-        return self.table.keep(self._own_services(), sources_of(self._cluster.node_id, revisions))
+        return self.table.apply(self._own_services(), sources_of(self._cluster.node_id, revisions))
 
     # -- the verb ---------------------------------------------------------------------------------------------
 
@@ -114,26 +114,26 @@ class FirewallManager(Manager):
         """
         services = self._services()
         peers = _named(request.peers or ()) or self._peers()
-        found = rules(services, peers)
-        findings, closing = self._look(services, peers)
+        needed_rules = rules(services, peers)
+        findings, blocks = self._check_kernel_rules(services, peers)
         firmwares = self._firmwares()
         return {
-            "rules": [rule.as_dict() for rule in found],
+            "rules": [rule.as_dict() for rule in needed_rules],
             "services": [service.as_dict() for service in services],
-            "nftables": firewall_rules.nftables(found),
-            "iptables": firewall_rules.iptables(found),
+            "nftables": firewall_rules.nftables(needed_rules),
+            "iptables": firewall_rules.iptables(needed_rules),
             "firmware": firmwares[0],
             "peer_firmware": firmwares[1] if len(firmwares) > 1 else "",
             "findings": [finding.as_dict() for finding in findings],
-            "closes": closing,
-            "table": "off" if not self.table.wanted else "kept" if self.table.kept else "waits",
+            "closes": blocks,
+            "table": "off" if not self.table.wanted else "kept" if self.table.is_applied else "waits",
         }
 
     def preflight(self, report: Report) -> None:
         """Add what the kernel lets in, and in a cluster of two what came of trying the ports in both directions."""
         services = self._services()
         peers = self._peers()
-        report.add("firewall", self._look(services, peers)[0])
+        report.add("firewall", self._check_kernel_rules(services, peers)[0])
         if peers:
             closed = list(self._check_ports())
             report.add("ports", closed)
@@ -146,7 +146,9 @@ class FirewallManager(Manager):
         settings = self._cluster.settings()
         return list(peers_of(settings, self._cluster.node_id)) if settings else []
 
-    def _look(self, services: Sequence[Service], peers: Sequence[Peer]) -> tuple[list[Finding], bool | None]:
+    def _check_kernel_rules(
+        self, services: Sequence[Service], peers: Sequence[Peer]
+    ) -> tuple[list[Finding], bool | None]:
         """Return what the kernel's rules let in, and whether they close anything; None: they cannot be read.
 
         Guests use the web app's port, too: nothing is wrong with that one being open.
@@ -155,17 +157,17 @@ class FirewallManager(Manager):
             listing = nftables.ruleset()
         except ClusterError:
             return [], None
-        table = self.table.kept
-        judged = [
+        table = self.table.is_applied
+        checked = [
             service
             for service in services
             if service.use is not Use.SETTINGS and not (table and firewall_rules.closes(service))
         ]
-        return list(check(allowed(listing, but=[firewall_rules.TABLE]), judged, peers)), closes(listing)
+        return list(check(allowed(listing, but=[firewall_rules.TABLE]), checked, peers)), closes(listing)
 
     # -- trying the ports -------------------------------------------------------------------------------------
 
-    def _tried(self) -> list[Service]:
+    def _services_to_probe(self) -> list[Service]:
         """Return the ports of this gateway that should answer."""
         return [
             service
@@ -173,7 +175,7 @@ class FirewallManager(Manager):
             if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())
         ]
 
-    def _heard(self) -> list[str]:
+    def _links_up(self) -> list[str]:
         return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
@@ -185,14 +187,14 @@ class FirewallManager(Manager):
         assert peer is not None
         own = self._config.node_name
         port = self._config.heartbeat_port
-        there = routes_between(settings, own_id, peer.node_id)
-        here = routes_between(settings, peer.node_id, own_id)
-        theirs = self._tried()
+        routes_to_peer = routes_between(settings, own_id, peer.node_id)
+        routes_from_peer = routes_between(settings, peer.node_id, own_id)
+        peer_services = self._services_to_probe()
         heard = None
         try:
-            reply = self._rpc.send(ProbePorts(services=theirs))
-            yield from ports.check_tried(reply.tried, here, peer.name, own, self._config)
-            theirs = reply.services
+            reply = self._rpc.send(ProbePorts(services=peer_services))
+            yield from ports.check_probe_results(reply.tried, routes_from_peer, peer.name, own, self._config)
+            peer_services = reply.services
             heard = reply.heard
         except ClusterError as error:
             why = Sentence("its answer cannot be read.") if isinstance(error, UnreadableReply) else error.message
@@ -209,21 +211,23 @@ class FirewallManager(Manager):
                 ),
                 blocking=False,
             )
-        yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, self._config)
-        yield from ports.check_heard(self._heard(), here, port, peer.name, own)
+        yield from ports.check_probe_results(
+            ports.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
+        )
+        yield from ports.check_heartbeats(self._links_up(), routes_from_peer, port, peer.name, own)
         if heard is not None:
-            yield from ports.check_heard(heard, there, port, own, peer.name)
+            yield from ports.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
 
     @handles(ProbePorts)
     def probe_ports(self, request: ProbePorts) -> ProbeReport:
         routes = routes_between(self._cluster.require_settings(), self._cluster.node_id, request.sender)
-        return ProbeReport(ports.try_ports(routes, request.services), self._tried(), self._heard())
+        return ProbeReport(ports.probe_ports(routes, request.services), self._services_to_probe(), self._links_up())
 
     @handles(ReportPorts)
     def report_ports(self, request: ReportPorts) -> PortReport:
         if request.expect:
             self.table.expect(request.expect)
-            self.keep_table()
+            self.maintain_table()
         return {"ports": self._heartbeat.ports()}
 
 
@@ -232,7 +236,7 @@ def _named(texts: Sequence[str]) -> list[Peer]:
 
     :raises RequestRefused: an address is invalid.
     """
-    found = []
+    peers = []
     for text in texts[:MOST_PEERS]:
         try:
             address = ip_address(text.strip())
@@ -243,5 +247,5 @@ def _named(texts: Sequence[str]) -> list[Peer]:
                 Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
                 Sentence("Enter single addresses, such as 192.168.254.2."),
             ) from None
-        found.append(Peer(address))
-    return found
+        peers.append(Peer(address))
+    return peers

@@ -152,10 +152,10 @@ def iptables_references(listing: str, command: str, version: int) -> Iterator[Po
     """Yield the references in the output of ``iptables-save``."""
     for line in listing.splitlines():
         try:
-            words = shlex.split(line)
+            arguments = shlex.split(line)
         except ValueError:
             continue
-        options = dict(pairwise(words))
+        options = dict(pairwise(arguments))
         action = options.get("-j", options.get("-g", ""))
         for option, need in _OPTIONS.items():
             if "-A" in options and option in options and action not in ("", "LOG", "NFLOG"):

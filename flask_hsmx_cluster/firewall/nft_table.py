@@ -22,7 +22,7 @@ from ..values import Address
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
 #: Addresses that are about to be tried are let in for so long, s.
-EXPECTED_FOR_S = 60.0
+PROBE_ADMISSION_S = 60.0
 
 #: Takes kind, severity, text and evidence of an event.
 Record = Callable[[str, str, str, list[str]], None]
@@ -52,17 +52,17 @@ class NftTable:
         self._expected: dict[Address, float] = {}
         self._problem: ClusterError | None = None
 
-    def keep(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
+    def apply(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
         """Bring the table in line; return what was done, in words.
 
         :param sources: the other gateway's addresses; none: there is no table.
         """
         with self._lock:
-            found = list(sources) if self.wanted else []
-            if found:
-                found += (address for address, until in self._expected.items() if until > boot_time_s())
+            admitted = list(sources) if self.wanted else []
+            if admitted:
+                admitted += (address for address, until in self._expected.items() if until > boot_time_s())
             try:
-                result = self._set(own_table(services, found) if found else "")
+                result = self._write_table(own_table(services, admitted) if admitted else "")
                 self._problem = None
             except ClusterError as error:
                 self._body = None
@@ -71,19 +71,19 @@ class NftTable:
         return result if self.wanted else "switched off"
 
     def expect(self, addresses: Sequence[str]) -> None:
-        """Admit addresses that are about to be probed for a while, from the next :meth:`keep` on.
+        """Admit addresses that are about to be probed for a while, from the next :meth:`apply` on.
 
         :param addresses: they come from the peer. Invalid entries are skipped.
         """
         if not self.wanted:
             return
-        found: dict[Address, float] = {}
+        deadlines: dict[Address, float] = {}
         for text in addresses[:MOST_PEERS]:
             with suppress(ValueError):
                 if "%" not in text:
-                    found[ip_address(text)] = boot_time_s() + EXPECTED_FOR_S
+                    deadlines[ip_address(text)] = boot_time_s() + PROBE_ADMISSION_S
         with self._lock:
-            self._expected = dict(list({**self._expected, **found}.items())[-2 * MOST_PEERS :])
+            self._expected = dict(list({**self._expected, **deadlines}.items())[-2 * MOST_PEERS :])
 
     def alarms(self) -> list[Alarm]:
         problem = self._problem
@@ -99,11 +99,11 @@ class NftTable:
         ]
 
     @property
-    def kept(self) -> bool:
+    def is_applied(self) -> bool:
         """Whether the table is in place, as far as is known."""
         return bool(self._body)
 
-    def _set(self, body: str) -> str:
+    def _write_table(self, body: str) -> str:
         if body == self._body == "":
             return "no other gateway yet"
         present = self._kernel.listed(TABLE)
@@ -126,7 +126,7 @@ class NftTable:
 
 def sources_of(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
     """Return the other gateway's addresses in revisions of the settings, None among them left out."""
-    found = [
+    addresses = [
         peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)
     ]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(addresses))

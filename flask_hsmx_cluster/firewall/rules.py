@@ -186,13 +186,15 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     for service in services:
         if closes(service):
             closed.setdefault(service.protocol, []).append(service.port)
-    found = sorted(set(sources), key=lambda address: (address.version, address))
+    addresses = sorted(set(sources), key=lambda address: (address.version, address))
     let_in = [
-        f"        {family} saddr {{ {', '.join(map(str, some))} }} accept"
+        f"        {family} saddr {{ {', '.join(map(str, group))} }} accept"
         for family in ("ip", "ip6")
-        if (some := [address for address in found if _family(address) == family])
+        if (group := [address for address in addresses if _family(address) == family])
     ]
-    dropped = [f"        {protocol} dport {{ {', '.join(map(str, some))} }} drop" for protocol, some in closed.items()]
+    dropped = [
+        f"        {protocol} dport {{ {', '.join(map(str, group))} }} drop" for protocol, group in closed.items()
+    ]
     return "\n".join(
         [
             "    chain only_the_other_gateway {",

@@ -36,9 +36,9 @@ from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, St
 from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
 
 PPPOE_JOB = "PPPoE: look"
-LOOK_INTERVAL_S = 1.0
+POLL_INTERVAL_S = 1.0
 #: Retry delay after a failed report to the peer, s.
-SHARE_AGAIN_S = 10.0
+REPORT_RETRY_INTERVAL_S = 10.0
 #: The report is repeated this often for a peer that is too old to ask, s.
 REPORT_INTERVAL_S = 30.0
 #: The passive gateway asks for the sessions and checks its ports this often, s.
@@ -63,9 +63,9 @@ class PPPoEManager(Manager):
         self._rpc = rpc
         self._services = services
         self._states: dict[str, str] = {}
-        self._shared: list[Session] = []
-        self._share_at = 0.0
-        self._shared_at = float("-inf")
+        self._sent_sessions: list[Session] = []
+        self._retry_at = 0.0
+        self._sent_at = float("-inf")
         #: When this gateway became passive with a connection to dial; None if it is not.
         self._standby_since: float | None = None
         self._checked_at = float("-inf")
@@ -88,33 +88,33 @@ class PPPoEManager(Manager):
         return ParticipantPlan(setup, delays_handover=True)
 
     def periodic_jobs(self) -> Periodic:
-        return {PPPOE_JOB: (self._period_s, self.look)}
+        return {PPPOE_JOB: (self._period_s, self.poll)}
 
     def _period_s(self) -> float:
         settings = self._cluster.settings()
-        awake = self._services.needed() or self._states or self._shared or (settings and settings.pppoe)
-        return LOOK_INTERVAL_S if awake else DORMANT_S
+        awake = self._services.is_needed() or self._states or self._sent_sessions or (settings and settings.pppoe)
+        return POLL_INTERVAL_S if awake else DORMANT_S
 
     @provides(api.STATUS)
     def status(self) -> list[api.ConnectionStatus]:
         report = self._services.report_of(PPPOE)
         return report["connections"] if report else []
 
-    def look(self) -> str:
+    def poll(self) -> str:
         """Record state changes, and exchange the sessions with the peer."""
         rows = self.status()
         for row in rows:
-            self._note(row)
+            self._record_state_change(row)
         self._states = {row["name"]: row["state"] for row in rows}
         sessions = _sessions_of(rows)
         connections = self._enabled_connections()
-        role = self._cluster.role() if connections or sessions or self._shared else ""
+        role = self._cluster.role() if connections or sessions or self._sent_sessions else ""
         if role != "active":
-            self._shared = []
-        elif sessions != self._shared or (sessions and boot_time_s() - self._shared_at >= REPORT_INTERVAL_S):
-            self._share(sessions)
+            self._sent_sessions = []
+        elif sessions != self._sent_sessions or (sessions and boot_time_s() - self._sent_at >= REPORT_INTERVAL_S):
+            self._send_sessions(sessions)
         if role == "passive" and connections:
-            self._stand_by(connections)
+            self._check_standby(connections)
         else:
             self._standby_since = None
         return f"{len(sessions)} of {len(rows)} up"
@@ -167,7 +167,7 @@ class PPPoEManager(Manager):
         self._store.record("pppoe_command", "info", text)
         return {"name": name, "connect": connect}
 
-    def _note(self, row: api.ConnectionStatus) -> None:
+    def _record_state_change(self, row: api.ConnectionStatus) -> None:
         before = self._states.get(row["name"], "down")
         now = row["state"]
         if now == "up" and before != "up":
@@ -187,16 +187,16 @@ class PPPoEManager(Manager):
                 Sentence("PPPoE connection %(name)s has ended. %(why)s", name=row["name"], why=why),
             )
 
-    def _share(self, sessions: list[Session]) -> None:
-        if boot_time_s() < self._share_at or self._cluster.peer() is None:
+    def _send_sessions(self, sessions: list[Session]) -> None:
+        if boot_time_s() < self._retry_at or self._cluster.peer() is None:
             return
         try:
             self._rpc.send(StoreSessions(sessions=sessions))
         except ClusterError:
-            self._share_at = boot_time_s() + SHARE_AGAIN_S
+            self._retry_at = boot_time_s() + REPORT_RETRY_INTERVAL_S
             return
-        self._shared = sessions
-        self._shared_at = boot_time_s()
+        self._sent_sessions = sessions
+        self._sent_at = boot_time_s()
 
     @handles(GetSessions)
     def get_sessions(self) -> SessionReport:
@@ -212,7 +212,7 @@ class PPPoEManager(Manager):
             return []
         return [connection for connection in settings.pppoe if connection.enabled]
 
-    def _stand_by(self, connections: list[Connection]) -> None:
+    def _check_standby(self, connections: list[Connection]) -> None:
         """Check what a takeover needs: pppd, the ports, and the sessions that it must end."""
         now = boot_time_s()
         if self._standby_since is None:

@@ -28,14 +28,14 @@ PEER_FILE = "hsmx-cluster"
 PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
 #: LCP echo interval, s, and the number of unanswered echoes that ends a session.
 ECHO_INTERVAL_S = 2
-ECHOES_LOST = 3
+MAX_LOST_ECHOES = 3
 #: PADI timeout, s (it doubles), and number of attempts.
-DISCOVERY_S = 1
-DISCOVERIES = 3
+DISCOVERY_TIMEOUT_S = 1
+DISCOVERY_ATTEMPTS = 3
 #: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
 #: s, and the first request is always lost if the provider's end starts after ours.
-ASK_AGAIN_S = 1
-ASKED = 30
+CONFIGURE_INTERVAL_S = 1
+CONFIGURE_ATTEMPTS = 30
 #: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
 ROUTE_METRIC = 5
 #: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
@@ -43,7 +43,7 @@ PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}"
 #: The first version of pppd in which ``defaultroute`` is privileged.
 _STRICT_VERSION = (2, 5, 3)
 _VERSION_TIMEOUT_S = 2.0
-LONGEST_LOG_LINE = 4096
+MAX_LOG_LINE_LENGTH = 4096
 #: Maximum log output per read, bytes. A pppd that writes more is killed.
 MAX_LOG = 256 * 1024
 _ETHERTYPE = 0x8863
@@ -68,8 +68,8 @@ def options(connection: Connection, privileged: bool) -> str:
     size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
     lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
     lines += [
-        f"pppoe-padi-timeout {DISCOVERY_S}",
-        f"pppoe-padi-attempts {DISCOVERIES}",  # behind the port it ignores them
+        f"pppoe-padi-timeout {DISCOVERY_TIMEOUT_S}",
+        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # behind the port it ignores them
         f"nic-{connection.port}",
         "nodetach",
         "maxfail 1",
@@ -84,12 +84,12 @@ def options(connection: Connection, privileged: bool) -> str:
         f"mtu {size}",
         f"mru {size}",
         f"lcp-echo-interval {ECHO_INTERVAL_S}",
-        f"lcp-echo-failure {ECHOES_LOST}",
-        f"lcp-restart {ASK_AGAIN_S}",
-        f"lcp-max-configure {ASKED}",
+        f"lcp-echo-failure {MAX_LOST_ECHOES}",
+        f"lcp-restart {CONFIGURE_INTERVAL_S}",
+        f"lcp-max-configure {CONFIGURE_ATTEMPTS}",
         "lcp-max-terminate 1",
-        f"ipcp-restart {ASK_AGAIN_S}",
-        f"ipcp-max-configure {ASKED}",
+        f"ipcp-restart {CONFIGURE_INTERVAL_S}",
+        f"ipcp-max-configure {CONFIGURE_ATTEMPTS}",
         f"ipparam {quoted(connection.name)}",
         f"user {quoted(connection.user)}",
         f"password {quoted(connection.password)}",
@@ -169,11 +169,11 @@ class PppdLog:
     wrong_password: bool = False
     ended_properly: bool = False
 
-    def take(self, line: str, port: str) -> None:
+    def parse_line(self, line: str, port: str) -> None:
         """Parse a log line."""
-        for pattern, what in _LINES:
-            if found := pattern.match(line):
-                getattr(self, f"_on_{what}")(*found.groups(), **({"port": port} if what == "silence" else {}))
+        for pattern, event in _LINES:
+            if match := pattern.match(line):
+                getattr(self, f"_on_{event}")(*match.groups(), **({"port": port} if event == "silence" else {}))
                 return
 
     def _on_session(self, number: str) -> None:
@@ -215,13 +215,13 @@ class PppdLog:
         self.ended_properly = True
 
     def _on_error(self, why: str) -> None:
-        words = printable_only(why)[:80]
-        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=words)
+        reason = printable_only(why)[:80]
+        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=reason)
 
 
 _LINES = tuple(
-    (re.compile(pattern), what)
-    for pattern, what in (
+    (re.compile(pattern), event)
+    for pattern, event in (
         (r"PPP session is (\d{1,5})$", "session"),
         (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", "connected"),
         (r"Using interface (ppp\d{1,5})$", "interface"),
@@ -267,7 +267,7 @@ class Pppd:
         self._file = directory / f"{connection.name}.options"
         self._process: subprocess.Popen[bytes] | None = None
         self._rest = b""
-        self._asked_to_end = False
+        self._stop_requested = False
 
     def start(self) -> None:
         """Begin to dial.
@@ -277,7 +277,7 @@ class Pppd:
         privileged = os.geteuid() == 0
         # It ends with this process; where pppd is setuid root the kernel forgets that, and `end_orphans` remains.
         argv = ["setpriv", "--pdeathsig", "TERM", self._program, *arguments(self.connection, privileged, self._file)]
-        self.log.own_mac = _mac(self.connection.port)
+        self.log.own_mac = _read_mac(self.connection.port)
         if not self.log.own_mac:  # pppd would take its name for an unknown option
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
@@ -294,7 +294,7 @@ class Pppd:
                 start_new_session=True,
             )
         except OSError as error:
-            self._forget_file()
+            self._remove_options_file()
             raise ConfigError(
                 Sentence("pppd cannot be started: %(why)s.", why=cause_of(error)),
                 Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
@@ -319,11 +319,11 @@ class Pppd:
                     break
                 left -= len(data)  # count bytes, not reads: a pppd that is writing causes many short reads
                 *lines, self._rest = (self._rest + data).split(b"\n")
-                self._rest = self._rest[-LONGEST_LOG_LINE:]
+                self._rest = self._rest[-MAX_LOG_LINE_LENGTH:]
                 for line in lines:
                     if not line.startswith(b"Plugin "):  # it loads that before it opens our file
-                        self._forget_file()
-                    self.log.take(line.decode(errors="replace").strip(), self.connection.port)
+                        self._remove_options_file()
+                    self.log.parse_line(line.decode(errors="replace").strip(), self.connection.port)
             else:
                 self.log.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
@@ -333,12 +333,12 @@ class Pppd:
             code = process.wait(0.2 if closed else 0)
         except subprocess.TimeoutExpired:
             return True
-        self._forget_file()
+        self._remove_options_file()
         assert process.stdout is not None
         process.stdout.close()
         self.code = code
-        self._tell_provider()
-        if not self.log.fault and not self._asked_to_end:
+        self._terminate_session()
+        if not self.log.fault and not self._stop_requested:
             exited = Sentence("pppd exited with status %(code)s.", code=code)
             self.log.fault = _EXITS.get(code, Sentence("pppd was killed.") if code < 0 else exited)
         self.log.wrong_password |= code == 19
@@ -351,21 +351,21 @@ class Pppd:
     def kill(self) -> None:
         """End it at once, and tell the provider that the session is over."""
         self._signal(signal.SIGKILL)
-        self._tell_provider()
+        self._terminate_session()
 
-    def _tell_provider(self) -> None:
+    def _terminate_session(self) -> None:
         """Send a PADT if pppd has not. Debian's pppd ends the PPP link but leaves the PPPoE session open."""
         if self.log.session and not self.log.ended_properly:
             send_padt(self.connection.port, self.log.own_mac, self.log.concentrator_mac, self.log.session)
             self.log.ended_properly = True
 
     def _signal(self, number: signal.Signals) -> None:
-        self._asked_to_end = True
+        self._stop_requested = True
         if self._process is not None and self.code is None:
             with contextlib.suppress(OSError):
                 self._process.send_signal(number)
 
-    def _forget_file(self) -> None:
+    def _remove_options_file(self) -> None:
         with contextlib.suppress(OSError):
             self._file.unlink(missing_ok=True)
 
@@ -384,17 +384,17 @@ def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> N
 def end_orphans(directory: Path) -> None:
     """Terminate each pppd left by an earlier worker. Its options file was in our directory."""
     mark = f"{directory}/".encode()
-    for place in Path("/proc").glob("[0-9]*"):
+    for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):
-            words = (place / "cmdline").read_bytes().split(b"\0")
-            if any(option == b"file" and other.startswith(mark) for option, other in itertools.pairwise(words)):
-                os.kill(int(place.name), signal.SIGTERM)
+            argv = (process / "cmdline").read_bytes().split(b"\0")
+            if any(option == b"file" and value.startswith(mark) for option, value in itertools.pairwise(argv)):
+                os.kill(int(process.name), signal.SIGTERM)
     for file in directory.glob("*.options"):
         with contextlib.suppress(OSError):
             file.unlink()
 
 
-def _mac(port: str) -> str:
+def _read_mac(port: str) -> str:
     try:
         return Path("/sys/class/net", port, "address").read_text().strip()
     except OSError:

@@ -16,7 +16,7 @@ from ..sentence import Sentence
 from .checks import Facts
 
 
-def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
+def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
     """Try to connect to the TCP ports of the peer over each link, all at the same time: a second at most."""
     wanted = [
         (kind, route, service)
@@ -25,10 +25,10 @@ def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> li
         for kind, route in routes.items()
         if goes_over(service.use, kind)
     ]
-    found: dict[int, str] = {}
+    failures: dict[int, str] = {}
 
     def attempt(number: int, route: PeerRoute, port: int) -> None:
-        found[number] = reachable(route, port)
+        failures[number] = reachable(route, port)
 
     threads = [
         threading.Thread(target=attempt, args=(number, route, service.port), name=f"try {service.port}", daemon=True)
@@ -39,13 +39,13 @@ def try_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> li
     for thread in threads:
         thread.join(10)
     return [
-        PortResult(kind, str(service.use), service.port, found.get(number, Sentence("no answer in time")))
+        PortResult(kind, str(service.use), service.port, failures.get(number, Sentence("no answer in time")))
         for number, (kind, _route, service) in enumerate(wanted)
     ]
 
 
-def check_tried(
-    trials: Iterable[PortResult], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
+def check_probe_results(
+    results: Iterable[PortResult], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
 ) -> Iterator[Finding]:
     """Which ports are closed in this direction?
 
@@ -54,11 +54,11 @@ def check_tried(
     :param routes: as the sender has them.
     """
     idle = (Use.RSYNC,) if config.files else (Use.RSYNC, Use.SSH)
-    for trial in trials:
-        if not trial.why or trial.kind not in routes or (trial.use in idle and trial.why == REFUSED):
+    for result in results:
+        if not result.why or result.kind not in routes or (result.use in idle and result.why == REFUSED):
             continue
-        route = routes[trial.kind]
-        what = USES[Use(trial.use)]
+        route = routes[result.kind]
+        purpose = USES[Use(result.use)]
         yield Finding(
             "port_closed",
             Sentence(
@@ -67,20 +67,20 @@ def check_tried(
                 sender=sender,
                 receiver=receiver,
                 remote=route.remote,
-                port=trial.port,
-                what=what,
-                kind=trial.kind,
-                why=trial.why,
+                port=result.port,
+                what=purpose,
+                kind=result.kind,
+                why=result.why,
             ),
             Sentence(
                 "Allow %(local)s to reach TCP port %(port)s in the firewall of %(receiver)s (`flask "
                 "cluster firewall rules` prints the rule there). Also check the cable, and that the "
                 "service is running.",
                 local=route.local,
-                port=trial.port,
+                port=result.port,
                 receiver=receiver,
             ),
-            f"links.{trial.kind}",
+            f"links.{result.kind}",
             blocking=False,
         )
 
@@ -90,13 +90,13 @@ def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config
 
     :param config: this gateway's; both have the same ports for files.
     """
-    stated = declared_files(config.files)
-    used = services([own.firmware, peer.firmware], ssh=stated.ssh_port, rsync=stated.rsync_port)
-    tried = try_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
-    yield from check_tried(tried, routes, own.name, peer.name, config)
+    files = declared_files(config.files)
+    used = services([own.firmware, peer.firmware], ssh=files.ssh_port, rsync=files.rsync_port)
+    results = probe_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
+    yield from check_probe_results(results, routes, own.name, peer.name, config)
 
 
-def check_heard(
+def check_heartbeats(
     heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int, sender: str, receiver: str
 ) -> Iterator[Finding]:
     """Over which links do heartbeats not arrive?

@@ -21,10 +21,10 @@ STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
 #: Limits: name length, arguments of a command, argument length, declarations of each kind.
-MAX_NAME = 40
-MAX_PARTS = 100
-MAX_PART = 1000
-MAX_STATED = 64
+MAX_NAME_LENGTH = 40
+MAX_ARGUMENTS = 100
+MAX_ARGUMENT_LENGTH = 1000
+MAX_DECLARATIONS = 64
 #: A time limit is within these bounds, s.
 MIN_LIMIT_S = 0.1
 MAX_LIMIT_S = 60.0
@@ -72,23 +72,25 @@ class Service:
     refresh: Argv = ()
 
     def __post_init__(self) -> None:
-        _name(self)
-        _one_of(self, "runs_on", ("active", "both"))
-        _one_of(self, "when", ("before", "after"))
-        _limit(self)
+        _check_name(self)
+        _check_choice(self, "runs_on", ("active", "both"))
+        _check_choice(self, "when", ("before", "after"))
+        _check_duration(self)
         for part in ("run", "start", "stop", "status", "refresh"):
-            _command(self, part)
+            _check_command(self, part)
         if self.refresh and self.runs_on != "both":
-            raise _refuse(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
+            raise _config_error(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
         if not isinstance(self.unit, str):
-            raise _refuse(self, "unit must be a string", "For example kea.service.")
+            raise _config_error(self, "unit must be a string", "For example kea.service.")
         if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
-            raise _refuse(self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service.")
-        three = [self.start, self.stop, self.status]
-        if any(three) and not all(three):
-            raise _refuse(self, "start, stop and status belong together", "Set all three.")
+            raise _config_error(
+                self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service."
+            )
+        control_commands = [self.start, self.stop, self.status]
+        if any(control_commands) and not all(control_commands):
+            raise _config_error(self, "start, stop and status belong together", "Set all three.")
         if sum(map(bool, (self.unit, self.run, self.start))) != 1:
-            raise _refuse(self, "exactly one way to run it is required", "Set one of unit, run and start.")
+            raise _config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
 
 
 @dataclass(frozen=True)
@@ -112,14 +114,14 @@ class Hook:
     number: int = -1
 
     def __post_init__(self) -> None:
-        _name(self)
-        _one_of(self, "step", STEPS)
-        _limit(self)
-        _command(self, "command")
+        _check_name(self)
+        _check_choice(self, "step", STEPS)
+        _check_duration(self)
+        _check_command(self, "command")
         if type(self.order) is not int:
-            raise _refuse(self, "order must be a whole number", "Lower ones are called first.")
+            raise _config_error(self, "order must be a whole number", "Lower ones are called first.")
         if bool(self.command) == (self.number >= 0):
-            raise _refuse(self, "it has no command", "Give the program and its arguments as a list.")
+            raise _config_error(self, "it has no command", "Give the program and its arguments as a list.")
 
 
 @dataclass(frozen=True)
@@ -144,14 +146,14 @@ class Check:
     number: int = -1
 
     def __post_init__(self) -> None:
-        _name(self)
-        _limit(self)
-        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
-        _command(self, "command")
+        _check_name(self)
+        _check_duration(self)
+        _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
+        _check_command(self, "command")
         if type(self.moves_role) is not bool:
-            raise _refuse(self, "moves_role must be True or False", "Correct it.")
+            raise _config_error(self, "moves_role must be True or False", "Correct it.")
         if bool(self.command) == (self.number >= 0):
-            raise _refuse(self, "it is neither a function nor a command", "Give one of the two.")
+            raise _config_error(self, "it is neither a function nor a command", "Give one of the two.")
 
 
 @dataclass(frozen=True)
@@ -181,40 +183,42 @@ class GuestCheck:
     command: Argv = ()
 
     def __post_init__(self) -> None:
-        _one_of(self, "kind", tuple(_GUEST_KINDS))
-        word, form, example = _GUEST_KINDS[self.kind]
+        _check_choice(self, "kind", tuple(_GUEST_KINDS))
+        label, form, example = _GUEST_KINDS[self.kind]
         if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
-            raise _refuse(self, "port must be the name of a network interface", "For example lan0.")
-        object.__setattr__(self, "name", self.name or f"{word} on {self.port}{', IPv6' if self.ipv6 else ''}")
-        _name(self)
-        _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
-        _limit(self)
-        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
-        _command(self, "command")
+            raise _config_error(self, "port must be the name of a network interface", "For example lan0.")
+        object.__setattr__(self, "name", self.name or f"{label} on {self.port}{', IPv6' if self.ipv6 else ''}")
+        _check_name(self)
+        _check_choice(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
+        _check_duration(self)
+        _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
+        _check_command(self, "command")
         if not isinstance(self.moves_role, bool | None) or type(self.ipv6) is not bool:
-            raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
+            raise _config_error(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
-            raise _refuse(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
+            raise _config_error(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
         if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
-            raise _refuse(self, f"ask must not be {self.ask!r:.60}", example)
+            raise _config_error(self, f"ask must not be {self.ask!r:.60}", example)
 
     @property
     def has_self_test(self) -> bool:
         """Whether the passive gateway can show that it would do better."""
         return self.runs_on == "both" or bool(self.command)
 
-    def page(self) -> tuple[int, str]:
+    def portal_address(self) -> tuple[int, str]:
         """Return TCP port and path of a portal."""
         port, _, path = self.ask.partition("/")
         return int(port[1:] or 80), f"/{path}"
 
     def targets(self) -> list[tuple[str, int]]:
         """Return address and TCP port of each host that an uplink is to reach."""
-        return [(host.strip("[]"), int(port)) for host, _, port in (word.rpartition(":") for word in self.ask.split())]
+        return [
+            (host.strip("[]"), int(port)) for host, _, port in (target.rpartition(":") for target in self.ask.split())
+        ]
 
     def _can_connect(self) -> bool:
         if self.kind != "uplink":
-            return self.kind != "portal" or 0 < self.page()[0] < 65536
+            return self.kind != "portal" or 0 < self.portal_address()[0] < 65536
         try:
             return all((ip_address(host).version == 6) is self.ipv6 and 0 < tcp < 65536 for host, tcp in self.targets())
         except ValueError:
@@ -240,15 +244,15 @@ class ServicesConfig(JsonConfig):
     guest_checks: tuple[GuestCheck, ...] = ()
 
     def __post_init__(self) -> None:
-        for what, names in (
+        for kind, names in (
             ("Service", [service.name for service in self.services]),
             ("Hook", [f"{hook.name} ({hook.step})" for hook in self.hooks]),
             ("Check", [check.name for check in self.checks] + [check.name for check in self.guest_checks]),
         ):
-            if len(names) > MAX_STATED:
-                raise ConfigError(f"More than {MAX_STATED} {what.lower()}s are declared.", "Declare fewer.")
+            if len(names) > MAX_DECLARATIONS:
+                raise ConfigError(f"More than {MAX_DECLARATIONS} {kind.lower()}s are declared.", "Declare fewer.")
             for name in sorted(name for name in set(names) if names.count(name) > 1):
-                raise ConfigError(f"{what} {name} is declared twice.", "Give each its own name.")
+                raise ConfigError(f"{kind} {name} is declared twice.", "Give each its own name.")
 
     @property
     def role_moving_checks(self) -> tuple[str, ...]:
@@ -273,7 +277,7 @@ def service_from(data: object) -> Service:
 
     :raises ConfigError: it cannot work; names the field.
     """
-    return _declared(Service, data)
+    return _read_declaration(Service, data)
 
 
 def hook_from(data: object) -> Hook:
@@ -283,7 +287,7 @@ def hook_from(data: object) -> Hook:
     """
     if isinstance(data, Mapping) and "number" in data:
         raise ConfigError("Hook: unknown field 'number'.", "Register callables with HSMXCluster.hook().")
-    return _declared(Hook, data)
+    return _read_declaration(Hook, data)
 
 
 def guest_check_from(data: object) -> GuestCheck:
@@ -291,66 +295,74 @@ def guest_check_from(data: object) -> GuestCheck:
 
     :raises ConfigError: it cannot work; names the field.
     """
-    return _declared(GuestCheck, data)
+    return _read_declaration(GuestCheck, data)
 
 
-def _declared(kind: type[T], data: object) -> T:
+def _read_declaration(kind: type[T], data: object) -> T:
     """Read what the host has written. Unlike :func:`.values.read`, it names the entry and gives a remedy."""
-    word = kind.__name__
+    type_name = kind.__name__
     if not isinstance(data, Mapping):
-        raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "Use a dict.")
+        raise ConfigError(f"{type_name}: {data!r:.60} is not a mapping.", "Use a dict.")
     known = {field.name for field in fields(kind)}
     for name in data:
         if name not in known:
-            raise ConfigError(f"{word}: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
-    argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
+            raise ConfigError(f"{type_name}: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
+    arguments: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
     if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in data]:
-        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "Add it.")
+        raise ConfigError(f"{type_name} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "Add it.")
     try:
-        return kind(**argvs)
+        return kind(**arguments)
     except TypeError:
-        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
+        raise ConfigError(
+            f"{type_name} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it."
+        ) from None
 
 
-def _refuse(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
+def _config_error(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{type(entry).__name__} {entry.name!r:.60}: {problem}.", remedy)
 
 
-def _name(entry: _Declaration) -> None:
-    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME or not entry.name.isprintable():
-        raise _refuse(entry, f"its name must be printable and have 1 to {MAX_NAME} characters", "Choose another one.")
+def _check_name(entry: _Declaration) -> None:
+    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME_LENGTH or not entry.name.isprintable():
+        raise _config_error(
+            entry, f"its name must be printable and have 1 to {MAX_NAME_LENGTH} characters", "Choose another one."
+        )
 
 
-def _one_of(entry: _Declaration, field: str, allowed: Iterable[str]) -> None:
+def _check_choice(entry: _Declaration, field: str, allowed: Iterable[str]) -> None:
     if getattr(entry, field) not in allowed:
-        raise _refuse(entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
+        raise _config_error(
+            entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}."
+        )
 
 
-def _limit(entry: _Declaration, field: str = "limit_s", least: float = MIN_LIMIT_S, most: float = MAX_LIMIT_S) -> None:
+def _check_duration(
+    entry: _Declaration, field: str = "limit_s", minimum: float = MIN_LIMIT_S, maximum: float = MAX_LIMIT_S
+) -> None:
     limit = getattr(entry, field)
-    if type(limit) not in (int, float) or not least <= limit <= most:
-        raise _refuse(entry, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
+    if type(limit) not in (int, float) or not minimum <= limit <= maximum:
+        raise _config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
 
 
-def _encodable(text: str) -> bool:
+def _is_encodable(text: str) -> bool:
     try:
         return bool(os.fsencode(text) or not text)
     except UnicodeEncodeError:  # a lone surrogate, which JSON allows
         return False
 
 
-def _command(entry: _Declaration, field: str) -> None:
+def _check_command(entry: _Declaration, field: str) -> None:
     argv = getattr(entry, field)
-    if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
-        raise _refuse(
+    if not isinstance(argv, tuple) or len(argv) > MAX_ARGUMENTS:
+        raise _config_error(
             entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
         )
     for part in argv:
-        if not isinstance(part, str) or len(part) > MAX_PART or "\0" in part or not _encodable(part):
-            raise _refuse(
+        if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_encodable(part):
+            raise _config_error(
                 entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
             )
     if argv and not argv[0].startswith("/"):
-        raise _refuse(
+        raise _config_error(
             entry, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x."
         )

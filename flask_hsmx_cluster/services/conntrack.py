@@ -27,46 +27,46 @@ from ..sentence import Sentence
 from ..values import Address, read
 from .api import ConntrackCommit
 from .conntrackd_config import (
-    HELD_S,
+    HOLD_TIMEOUT_S,
     TABLE,
     UDP_PORT,
     ConntrackConfig,
     ConntrackLink,
     Received,
-    configuration,
-    entries,
-    holding,
-    received,
+    hold_commands,
+    parse_entry_counts,
+    parse_link_counters,
+    render_configuration,
 )
 from .conntrackd_config import packet_rules as rules
 from .interface import Participant, alarm_to_json
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 #: Polls without a packet until a link counts as silent. One is too few: probes may arrive just before and after it.
-_SILENT_LOOKS = 2
+_MAX_SILENT_POLLS = 2
 log = logging.getLogger(__name__)
 #: How long a command to conntrackd may take, and a commit, s.
-_COMMAND_S = 5.0
-_COMMIT_S = 30.0
+_COMMAND_TIMEOUT_S = 5.0
+_COMMIT_TIMEOUT_S = 30.0
 #: A commit holds packets back at most so long, and services wait for it at most so long, s.
-_MAX_HELD_S = 2.0
-_COMMIT_WAITED_S = 0.5
+_MAX_HOLD_S = 2.0
+_COMMIT_WAIT_TIMEOUT_S = 0.5
 #: How often conntrackd is asked how many connections it has and what it has received, s.
-_LOOK_INTERVAL_S = 5.0
+_POLL_INTERVAL_S = 5.0
 #: For this long after its start, each tick asks whether the first message has arrived, s.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, s.
-_READY_S = 10.0
+_START_TIMEOUT_S = 10.0
 #: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
-_FIRST_WAIT_S = 1.0
-_LONGEST_WAIT_S = 60.0
-_RAN_WELL_S = 60.0
+_MIN_RESTART_DELAY_S = 1.0
+_MAX_RESTART_DELAY_S = 60.0
+_STABLE_UPTIME_S = 60.0
 #: Failed starts raise an alarm once the back-off exceeds this, s.
 _ALARM_AFTER_S = 4.0
-_MAXIMUM = Path("/proc/sys/net/netfilter/nf_conntrack_max")
+_CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 #: Time, process and level, with which conntrackd begins a line.
-_HEAD = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
+_LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
 class Reception:
@@ -81,19 +81,19 @@ class Reception:
         self._without_message = 0
         self._without_packet: Counter[str] = Counter()
 
-    def restarted(self) -> None:
+    def reset_counters(self) -> None:
         """Take note that the counters begin at zero. A silence lasts until something arrives."""
         self._before = {}
 
-    def looked(self, now: Mapping[str, Received]) -> None:
+    def record_counters(self, current: Mapping[str, Received]) -> None:
         """Take the counters, by port."""
-        self._without_message += bool(now)
-        for port, counters in now.items():
+        self._without_message += bool(current)
+        for port, counters in current.items():
             before = self._before.get(port, Received())
             self._without_packet[port] = 0 if counters.packets != before.packets else self._without_packet[port] + 1
             if counters.size != before.size:
                 self._without_message = 0
-        self._before = now
+        self._before = current
 
     @property
     def hears(self) -> bool:
@@ -102,18 +102,18 @@ class Reception:
 
     def silent(self) -> list[str]:
         """Return the ports on which neither messages nor probes arrive."""
-        return [port for port, looks in list(self._without_packet.items()) if looks >= _SILENT_LOOKS]
+        return [port for port, polls in list(self._without_packet.items()) if polls >= _MAX_SILENT_POLLS]
 
     def better_port(self) -> str | None:
         """Return the port to change to: no messages arrive, and a probe has just come there."""
-        if self._without_message < _SILENT_LOOKS:
+        if self._without_message < _MAX_SILENT_POLLS:
             return None
         return next(
             (port for port, counters in self._before.items() if not (counters.used or self._without_packet[port])), None
         )
 
 
-def probe(links: Sequence[ConntrackLink]) -> None:
+def send_probes(links: Sequence[ConntrackLink]) -> None:
     """Send a probe on each link. The other gateway reports those that do not arrive."""
     for link in links:
         family = socket.AF_INET if link.own.version == 4 else socket.AF_INET6
@@ -141,15 +141,15 @@ class ConnectionTracking(Participant):
         self._problem: ClusterError | None = None
         self._trouble = Trouble(log, "conntrackd is running again")  # operators get an alarm
         self._holding = Trouble(log, "Packets are no longer held back", logging.WARNING)
-        self._started_s = self._next_start_s = self._next_look_s = 0.0
-        self._wait_s = _FIRST_WAIT_S
+        self._started_s = self._next_start_s = self._next_poll_s = 0.0
+        self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._entries: dict[str, int] = {}
         self._committing: threading.Thread | None = None
         self._commit: ConntrackCommit | None = None
         self._heard_at: float | None = None  # when a message of the peer was last seen to have arrived
 
     def configure(self, data: Mapping[str, object]) -> None:
-        wanted = ConntrackConfig.parsed(read(ConntrackSetup, data)) if data else None
+        wanted = ConntrackConfig.parse(read(ConntrackSetup, data)) if data else None
         if wanted == self._setup:
             return
         self._stop()
@@ -158,39 +158,39 @@ class ConnectionTracking(Participant):
             self._first_port = ""
         self._setup = wanted
         self._problem = None
-        self._wait_s = _FIRST_WAIT_S
+        self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._next_start_s = 0.0
 
     def before_active(self) -> None:
         """Begin to commit; the addresses do not wait for it."""
-        again = self._active
+        was_active = self._active
         self._active = True
-        if again:  # a handover has failed: all connections are in this kernel
+        if was_active:  # a handover has failed: all connections are in this kernel
             return
-        if self._running():
-            self._committing = threading.Thread(target=self._take, name="commit")
+        if self._is_running():
+            self._committing = threading.Thread(target=self._commit_connections, name="commit")
             self._committing.start()
         elif self._process is not None:
-            self._let_pass()
+            self._release_packets()
 
     def after_active(self) -> None:
         """Wait briefly for the commit. A long commit must not delay later participants."""
         self._resync_due = True
         if self._committing is not None:
-            self._committing.join(_COMMIT_WAITED_S)
+            self._committing.join(_COMMIT_WAIT_TIMEOUT_S)
         self._resync()
 
     def before_passive(self) -> None:
         """Stop replicating connection ends: removing an address ends all connections that it masqueraded."""
-        if self._running():
-            self._ask("-f internal")
+        if self._is_running():
+            self._run_command("-f internal")
 
     def after_passive(self) -> None:
         """Hold packets back again, let the kernel's entries go in a minute, and ask the other gateway for its own."""
         self._active = self._resync_due = False
-        if self._running():
-            self._hold(True)
-            self._ask("-t", "-n")
+        if self._is_running():
+            self._hold_packets(True)
+            self._run_command("-t", "-n")
 
     def stop_now(self) -> None:
         """Like :meth:`before_passive`, but there is no time for a command."""
@@ -204,29 +204,29 @@ class ConnectionTracking(Participant):
         if self._setup is None:
             return
         if self._process is not None and self._process.poll() is not None:
-            self._ended(now_s)
+            self._handle_exit(now_s)
         if self._process is None:
             if now_s >= self._next_start_s:
                 self._start(now_s)
         elif not self._ready:
             if self._setup.control.exists():
-                self._begin()
-            elif now_s > self._started_s + _READY_S:
+                self._initialize_daemon()
+            elif now_s > self._started_s + _START_TIMEOUT_S:
                 self._process.kill()
-        elif self._resync_due and not self._under_way():
+        elif self._resync_due and not self._is_committing():
             self._resync()
-        elif now_s >= self._next_look_s:
-            self._next_look_s = now_s + _LOOK_INTERVAL_S
-            self._look(now_s)
-            if not self._under_way() and (port := self._reception.better_port()):
+        elif now_s >= self._next_poll_s:
+            self._next_poll_s = now_s + _POLL_INTERVAL_S
+            self._poll(now_s)
+            if not self._is_committing() and (port := self._reception.better_port()):
                 self._change_link(port, now_s)
         elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
-            self._look_for_first_message(now_s)
+            self._poll_first_message(now_s)
 
     def status(self) -> ConntrackReport:
         alarms = []
         problem = self._problem or ClusterError("")
-        if (state := self._state()) == "down" and self._wait_s > _ALARM_AFTER_S:
+        if (state := self._state()) == "down" and self._restart_delay_s > _ALARM_AFTER_S:
             text = Sentence(
                 "conntrackd is not running (%(why)s): guests' connections will break at a failover.",
                 why=problem.message,
@@ -254,11 +254,11 @@ class ConnectionTracking(Participant):
     def _state(self) -> str:
         if self._setup is None:
             return "off"
-        return "running" if self._running() else "down"
+        return "running" if self._is_running() else "down"
 
     # -- the process ----------------------------------------------------------------------------------------------
 
-    def _running(self) -> bool:
+    def _is_running(self) -> bool:
         return self._ready and self._process is not None and self._process.poll() is None
 
     def _start(self, now_s: float) -> None:
@@ -269,7 +269,9 @@ class ConnectionTracking(Participant):
             self._load_rules()  # from the first moment on; the kernel loads the module nf_conntrack for them
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.configuration.touch(mode=0o600)
-            setup.configuration.write_text(configuration(setup, self._own, int(_MAXIMUM.read_text()), self._first_port))
+            setup.configuration.write_text(
+                render_configuration(setup, self._own, int(_CONNTRACK_MAX.read_text()), self._first_port)
+            )
             for left_behind in (setup.lock, setup.control):
                 left_behind.unlink(missing_ok=True)
             with setup.output.open("wb") as output:
@@ -281,47 +283,49 @@ class ConnectionTracking(Participant):
                     stderr=output,
                 )
         except OSError as error:
-            self._failed(now_s, ClusterError(cause_of(error)))
+            self._record_failure(now_s, ClusterError(cause_of(error)))
         except ClusterError as error:
-            self._failed(now_s, error)
+            self._record_failure(now_s, error)
         else:
             self._started_s = now_s
             self._ready = False
             self._hung = False
-            self._reception.restarted()
+            self._reception.reset_counters()
             self._heard_at = None
 
-    def _begin(self) -> None:
+    def _initialize_daemon(self) -> None:
         """Do what is due after conntrackd has started."""
         if self._active:
-            self._ask_or_end("-R", "-B")
+            self._run_command_or_kill("-R", "-B")
         else:
-            self._hold(True)
-            self._ask_or_end("-t", "-n")
+            self._hold_packets(True)
+            self._run_command_or_kill("-t", "-n")
         self._ready = True
         self._problem = None
         self._trouble.over()
 
-    def _ended(self, now_s: float) -> None:
+    def _handle_exit(self, now_s: float) -> None:
         assert self._process is not None and self._setup is not None
         code = self._process.returncode
         self._process = None
-        if now_s - self._started_s > _RAN_WELL_S:
-            self._wait_s = _FIRST_WAIT_S
+        if now_s - self._started_s > _STABLE_UPTIME_S:
+            self._restart_delay_s = _MIN_RESTART_DELAY_S
         if self._silenced:
             self._ready = self._silenced = False
             self._next_start_s = now_s + self._setup.lease_s  # it must not replicate the loss of the addresses
             return
-        said = _end_of(self._setup.output).strip().splitlines()
+        output = _read_tail(self._setup.output).strip().splitlines()
         self._ready = False
         self._entries = {}
-        why = _HEAD.sub("", said[-1])[-200:] if said else Sentence("it exited with status %(code)s", code=code)
+        why = (
+            _LOG_PREFIX.sub("", output[-1])[-200:] if output else Sentence("it exited with status %(code)s", code=code)
+        )
         remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output)
-        self._failed(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
-        self._let_pass()
+        self._record_failure(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
+        self._release_packets()
 
-    def _failed(self, now_s: float, problem: ClusterError) -> None:
-        if not _MAXIMUM.exists():
+    def _record_failure(self, now_s: float, problem: ClusterError) -> None:
+        if not _CONNTRACK_MAX.exists():
             problem = ClusterError(
                 Sentence("the kernel does not track connections"),
                 Sentence(
@@ -330,8 +334,8 @@ class ConnectionTracking(Participant):
             )
         self._trouble.failed(f"conntrackd is not running: {problem.message}")
         self._problem = problem
-        self._next_start_s = now_s + self._wait_s
-        self._wait_s = min(2 * self._wait_s, _LONGEST_WAIT_S)
+        self._next_start_s = now_s + self._restart_delay_s
+        self._restart_delay_s = min(2 * self._restart_delay_s, _MAX_RESTART_DELAY_S)
 
     def _change_link(self, port: str, now_s: float) -> None:
         """Restart conntrackd on another link. It changes links automatically only on carrier loss."""
@@ -361,13 +365,13 @@ class ConnectionTracking(Participant):
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
-    def _take(self) -> None:
+    def _commit_connections(self) -> None:
         """Commit, and let packets pass when that is done."""
-        limit = threading.Timer(_MAX_HELD_S, self._let_pass)
+        limit = threading.Timer(_MAX_HOLD_S, self._release_packets)
         limit.start()
         began = time.monotonic()
         try:
-            self._ask("-c", timeout_s=_COMMIT_S)
+            self._run_command("-c", timeout_s=_COMMIT_TIMEOUT_S)
             took_ms = round((time.monotonic() - began) * 1000, 1)
             self._commit = {"took_ms": took_ms, "entries": self._entries.get("peer")}
         except ClusterError as error:
@@ -375,56 +379,56 @@ class ConnectionTracking(Participant):
             self._problem = error
         finally:
             limit.cancel()
-            self._let_pass()
+            self._release_packets()
 
-    def _under_way(self) -> bool:
+    def _is_committing(self) -> bool:
         return self._committing is not None and self._committing.is_alive()
 
     def _resync(self) -> None:
         """After the commit, flush the caches and send all of this kernel's connections to the peer."""
-        if not self._under_way():
+        if not self._is_committing():
             self._committing = None
             self._resync_due = False
-            if self._running():
-                self._ask("-f", "-R", "-B")
+            if self._is_running():
+                self._run_command("-f", "-R", "-B")
 
-    def _let_pass(self) -> None:
+    def _release_packets(self) -> None:
         try:
-            self._hold(False)
+            self._hold_packets(False)
             self._holding.over()
         except ClusterError as error:
-            self._holding.failed(f"Packets may be held back for {HELD_S} s: {error.message}")
+            self._holding.failed(f"Packets may be held back for {HOLD_TIMEOUT_S} s: {error.message}")
 
-    def _look(self, now_s: float) -> None:
+    def _poll(self, now_s: float) -> None:
         """Count the connections, and see whether the packet rules are still there and name this gateway's addresses."""
-        if self._under_way():
+        if self._is_committing():
             return  # the commit releases the packets when it ends
-        self._entries = entries(self._ask_or_end("-s"))
-        self._look_at_arrivals(now_s)
+        self._entries = parse_entry_counts(self._run_command_or_kill("-s"))
+        self._poll_links(now_s)
         if not self._active and (own := nftables.own_addresses()) != self._own:  # an active one holds nothing back
             self._own = own
             self._load_rules()
         try:
-            self._hold(not self._active)
+            self._hold_packets(not self._active)
         except ClusterError:  # somebody has flushed the whole ruleset
             self._load_rules()
-            self._hold(not self._active)
+            self._hold_packets(not self._active)
         self._problem = None
 
-    def _look_for_first_message(self, now_s: float) -> None:
-        if any(counters.size for counters in received(self._ask_or_end("-s link")).values()):
+    def _poll_first_message(self, now_s: float) -> None:
+        if any(counters.size for counters in parse_link_counters(self._run_command_or_kill("-s link")).values()):
             self._heard_at = now_s
 
-    def _look_at_arrivals(self, now_s: float) -> None:
+    def _poll_links(self, now_s: float) -> None:
         assert self._setup is not None
-        counters = received(self._ask_or_end("-s link"))
+        counters = parse_link_counters(self._run_command_or_kill("-s link"))
         heard = self._reception.hears
-        self._reception.looked(counters)
+        self._reception.record_counters(counters)
         if counters and self._reception.hears:
             self._heard_at = now_s
         if self._reception.hears and not heard:  # a conntrackd started meanwhile cannot know what it missed
-            self._ask("-B" if self._active else "-n")
-        probe([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
+            self._run_command("-B" if self._active else "-n")
+        send_probes([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
             self._no_events = _EVENTS.read_text().strip() == "0"
 
@@ -432,13 +436,13 @@ class ConnectionTracking(Participant):
         assert self._setup is not None
         nftables.replace_table(TABLE, rules(self._setup, self._own))
 
-    def _hold(self, on: bool) -> None:
-        nftables.run("nft", "-f", "-", stdin=holding(on))
+    def _hold_packets(self, on: bool) -> None:
+        nftables.run("nft", "-f", "-", stdin=hold_commands(on))
 
-    def _ask_or_end(self, *options: str) -> str:
+    def _run_command_or_kill(self, *options: str) -> str:
         """Run a command. An unresponsive conntrackd would not commit either, so it is killed and restarted."""
         try:
-            return self._ask(*options)
+            return self._run_command(*options)
         except ClusterError as error:
             if self._process is None or self._process.poll() is not None:
                 raise
@@ -448,13 +452,13 @@ class ConnectionTracking(Participant):
                 Sentence("conntrackd does not answer and is being restarted: %(why)s", why=error.message)
             ) from None
 
-    def _ask(self, *options: str, timeout_s: float = _COMMAND_S) -> str:
+    def _run_command(self, *options: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.configuration))
         return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
 
 
-def _end_of(file: Path) -> str:
+def _read_tail(file: Path) -> str:
     """Return the tail of a file; empty if it is missing."""
     try:
         with file.open("rb") as output:

@@ -25,27 +25,29 @@ from .conntrackd_config import UDP_PORT
 from .participant_config import DIRECT_LINKS, Planner
 from .peer_api import ConntrackHealth, ExchangeConntrackHealth
 
-LOOK_INTERVAL_S = 5.0
+POLL_INTERVAL_S = 5.0
 #: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
-ALARM_AFTER_S = 15.0
+ALARM_DELAY_S = 15.0
 #: The other gateway's report outlasts one lost request, s.
-BELIEVED_S = 8.0
+MAX_REPORT_AGE_S = 8.0
 #: A gateway that does not know the request is of an older version. It is asked again after this time, s.
-REFUSED_S = 60.0
+OLD_PEER_RETRY_INTERVAL_S = 60.0
 #: The last message that arrived counts for this long, s. The worker looks for them every 5 s.
 MAX_MESSAGE_AGE_S = 20.0
 HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 
 
-def fault(name: str, here: ConntrackHealth, peer: str, there: ConntrackHealth | None) -> Alarm | None:
+def find_worst_fault(
+    name: str, own_health: ConntrackHealth, peer: str, peer_health: ConntrackHealth | None
+) -> Alarm | None:
     """Return the worst fault between two gateways.
 
-    :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
+    :param peer_health: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
     remedy = Sentence(
         "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=UDP_PORT
     )
-    if there is not None and not there.runs:
+    if peer_health is not None and not peer_health.runs:
         return Alarm(
             "conntrack_sync",
             "warning",
@@ -54,26 +56,26 @@ def fault(name: str, here: ConntrackHealth, peer: str, there: ConntrackHealth | 
                 "Run `flask cluster services` on %(peer)s. Check that conntrackd is installed and enabled.", peer=peer
             ),
         )
-    ways = [
+    directions = [
         (Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
-        for sender, receiver, report in ((peer, name, here), (name, peer, there or HEALTHY))
+        for sender, receiver, report in ((peer, name, own_health), (name, peer, peer_health or HEALTHY))
     ]
-    if lost := [way for way, report in ways if not report.hears]:
+    if lost := [direction for direction, report in directions if not report.hears]:
         text = Sentence(
             "conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a failover.",
             directions=joined(lost, ", "),
         )
-        if not there:
+        if not peer_health:
             remedy = Sentence("%(remedy)s Check that conntrackd is running on %(peer)s.", remedy=remedy, peer=peer)
         return Alarm("conntrack_sync", "warning", text, remedy)
     blocked = [
-        Sentence("on the sync link %(direction)s", direction=way)
+        Sentence("on the sync link %(direction)s", direction=direction)
         if kind == "sync"
-        else Sentence("on the backup link %(direction)s", direction=way)
-        for way, report in ways
+        else Sentence("on the backup link %(direction)s", direction=direction)
+        for direction, report in directions
         for kind in report.blocked
     ]
-    if there and blocked:
+    if peer_health and blocked:
         text = Sentence(
             "conntrackd is blocked %(where)s: guests' connections depend on the other link.",
             where=joined(blocked, ", "),
@@ -103,27 +105,27 @@ class ConntrackMonitor(Manager):
         self._heartbeat = heartbeat
         self._planner = Planner(cluster, config)
         self._get_status = get_status
-        self._there = HEALTHY
+        self._peer_health = HEALTHY
         self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
         self.registry = AlarmRegistry(store.record)
 
     def periodic_jobs(self) -> Periodic:
-        return {"services: conntrackd": (LOOK_INTERVAL_S, self.look)} if self._config.conntrack else {}
+        return {"services: conntrackd": (POLL_INTERVAL_S, self.poll)} if self._config.conntrack else {}
 
-    def look(self) -> str:
+    def poll(self) -> str:
         """Bring the alarms up to date."""
-        found = self._fault()
+        alarm = self._find_fault()
         now = boot_time_s()
-        self._suspected.update([found] if found else [], now)
-        lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
+        self._suspected.update([alarm] if alarm else [], now)
+        lasting = [alarm] if alarm and self._suspected.age_s(alarm.key, now) >= ALARM_DELAY_S else []
         self.registry.update(lasting, now)
-        return found.text if found else "no fault"
+        return alarm.text if alarm else "no fault"
 
     def proofs(self) -> list[Proof]:
         """The passive gateway's conntrackd must run, and get the active gateway's messages."""
-        shown = self._get_status()
-        runs = shown.get("state") == "running"
+        status = self._get_status()
+        runs = status.get("state") == "running"
         settings = self._cluster.settings()
         if (
             self._cluster.role() != "passive"
@@ -132,11 +134,11 @@ class ConntrackMonitor(Manager):
         ):
             return []
         now = boot_time_s()
-        if runs and not self._there.runs and now - self._reported_at < BELIEVED_S:
+        if runs and not self._peer_health.runs and now - self._reported_at < MAX_REPORT_AGE_S:
             return []  # a fault of the active gateway, which has an alarm
-        if runs and now - self._refused_at < REFUSED_S + 2 * LOOK_INTERVAL_S:
+        if runs and now - self._refused_at < OLD_PEER_RETRY_INTERVAL_S + 2 * POLL_INTERVAL_S:
             return []  # an older version cannot say whether its conntrackd runs, and its upgrade needs a failover
-        heard_at = shown.get("heard_at")
+        heard_at = status.get("heard_at")
         holds = False
         if not runs:
             text = Sentence("conntrackd is not running on the passive gateway.")
@@ -147,45 +149,47 @@ class ConntrackMonitor(Manager):
             text = Sentence("conntrackd's messages reach the passive gateway.")
         return [Proof("conntrack", Sentence("Guests' connections"), holds, text, heard_at, MAX_MESSAGE_AGE_S)]
 
-    def _fault(self) -> Alarm | None:
-        here = self._report()
-        if not here.runs or here == self._there == HEALTHY:  # a stopped conntrackd has its own alarm
+    def _find_fault(self) -> Alarm | None:
+        own_health = self._own_health()
+        if not own_health.runs or own_health == self._peer_health == HEALTHY:  # a stopped conntrackd has its own alarm
             return None
         peer = self._heartbeat.snapshot()["peer"]
-        if peer is None or not self._living_links():  # so has a gateway that is away
+        if peer is None or not self._links_up():  # so has a gateway that is away
             return None
-        return fault(self._config.node_name, here, peer["name"], self._ask(here))
+        return find_worst_fault(self._config.node_name, own_health, peer["name"], self._fetch_peer_health(own_health))
 
-    def _report(self) -> ConntrackHealth:
-        shown = self._get_status()
-        if shown.get("state") != "running":
+    def _own_health(self) -> ConntrackHealth:
+        status = self._get_status()
+        if status.get("state") != "running":
             return ConntrackHealth(runs=False, hears=True, blocked=())
-        links = self._living_links() if shown["silent"] else {}
+        links = self._links_up() if status["silent"] else {}
         return ConntrackHealth(
-            True, shown["hears"], tuple(kind for kind, port in links.items() if port in shown["silent"])
+            True, status["hears"], tuple(kind for kind, port in links.items() if port in status["silent"])
         )
 
-    def _living_links(self) -> dict[str, str]:
+    def _links_up(self) -> dict[str, str]:
         """Return the port of each link that brings heartbeats."""
         paths = self._heartbeat.snapshot()["paths"]
         return {path["kind"]: path["port"] for path in paths if path["kind"] in DIRECT_LINKS and path["state"] == "up"}
 
-    def _ask(self, here: ConntrackHealth) -> ConntrackHealth | None:
-        if boot_time_s() - self._refused_at > REFUSED_S:
+    def _fetch_peer_health(self, own_health: ConntrackHealth) -> ConntrackHealth | None:
+        if boot_time_s() - self._refused_at > OLD_PEER_RETRY_INTERVAL_S:
             try:
-                request = ExchangeConntrackHealth(runs=here.runs, hears=here.hears, blocked=here.blocked)
+                request = ExchangeConntrackHealth(
+                    runs=own_health.runs, hears=own_health.hears, blocked=own_health.blocked
+                )
                 self._store_peer_health(self._rpc.send(request))
             except ClusterError as error:
                 if isinstance(error, RequestRefused):
                     self._refused_at = boot_time_s()
-        return self._there if boot_time_s() - self._reported_at < BELIEVED_S else None
+        return self._peer_health if boot_time_s() - self._reported_at < MAX_REPORT_AGE_S else None
 
     @handles(ExchangeConntrackHealth)
     def exchange_conntrack_health(self, request: ExchangeConntrackHealth) -> ConntrackHealth:
         self._store_peer_health(request)
-        return self._report()
+        return self._own_health()
 
     def _store_peer_health(self, health: ConntrackHealth | ExchangeConntrackHealth) -> None:
         blocked = tuple(kind for kind in DIRECT_LINKS if kind in health.blocked)
-        self._there = ConntrackHealth(health.runs, health.hears, blocked)
+        self._peer_health = ConntrackHealth(health.runs, health.hears, blocked)
         self._reported_at = boot_time_s()

@@ -21,7 +21,7 @@ UDP_PORT = 3780
 #: The table with our packet rules.
 TABLE = "hsmx_conntrack"
 #: Holding packets back expires after this time unless renewed, s, in case this process dies.
-HELD_S = 15
+HOLD_TIMEOUT_S = 15
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
 #: Longest path of its socket, bytes; conntrackd would cut it.
 _SOCKET_PATH_MAX = 100
@@ -63,7 +63,7 @@ class ConntrackConfig:
     lease_s: float
 
     @classmethod
-    def parsed(cls, setup: ConntrackSetup) -> ConntrackConfig:
+    def parse(cls, setup: ConntrackSetup) -> ConntrackConfig:
         """Validate the configuration from the agent.
 
         :raises ToolFailed: a value cannot be expressed in conntrackd's syntax.
@@ -109,7 +109,7 @@ class ConntrackConfig:
         return self.directory / "output"
 
 
-def configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
+def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
     """Return conntrackd's configuration.
 
     :param own: this gateway's own addresses, whose connections do not move.
@@ -117,7 +117,7 @@ def configuration(setup: ConntrackConfig, own: Sequence[Address], connections: i
     :param first_port: of the link to begin with; empty: the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
-    channels = "\n".join(_channel(link, first=number == 0) for number, link in enumerate(links))
+    channels = "\n".join(_render_channel(link, first=number == 0) for number, link in enumerate(links))
     ignored = sorted({*own, *setup.shared, *(checked_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
     addresses = "\n".join(f"\t\t\t{_family(address)}_address {address}" for address in ignored)
     return f"""\
@@ -160,7 +160,7 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     """Return the chains of our table.
 
     conntrackd has no authentication, so its port accepts only the peer, and only on the links. While packets are *held*
-    back (see :func:`holding`), packets of unknown connections are dropped, and so are those that would create a
+    back (see :func:`hold_commands`), packets of unknown connections are dropped, and so are those that would create a
     conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New TCP
     connections, echoes and traffic to this gateway's own addresses pass.
     """
@@ -189,31 +189,32 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     }}"""
 
 
-def holding(on: bool) -> str:
-    """Return the nft commands that hold packets of unknown connections back for :data:`HELD_S`, or release them."""
+def hold_commands(on: bool) -> str:
+    """Return the nft commands that hold packets of unknown connections back for :data:`HOLD_TIMEOUT_S`, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
-        lines += f"add element inet {TABLE} held {{ ipv4 timeout {HELD_S}s, ipv6 timeout {HELD_S}s }}\n"
+        lines += f"add element inet {TABLE} held {{ ipv4 timeout {HOLD_TIMEOUT_S}s, ipv6 timeout {HOLD_TIMEOUT_S}s }}\n"
     return lines
 
 
-def entries(statistics: str) -> dict[str, int]:
+def parse_entry_counts(statistics: str) -> dict[str, int]:
     """Parse ``conntrackd -s``: the number of connections of this kernel (``own``) and of the ``peer``."""
-    found = {}
+    counts = {}
     for cache, name in (("internal", "own"), ("external", "peer")):
         match = re.search(rf"^cache {cache}:\s*\ncurrent active connections:\s*(\d+)", statistics, re.MULTILINE)
         if match:
-            found[name] = int(match[1])
-    return found
+            counts[name] = int(match[1])
+    return counts
 
 
-def received(statistics: str) -> dict[str, Received]:
+def parse_link_counters(statistics: str) -> dict[str, Received]:
     """Return the counters of each link by its port, from what ``conntrackd -s link`` prints."""
-    found = re.findall(r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv", statistics)
-    return {port: Received(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in found}
+    pattern = r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv"
+    rows = re.findall(pattern, statistics)
+    return {port: Received(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
 
 
-def _channel(link: ConntrackLink, first: bool) -> str:
+def _render_channel(link: ConntrackLink, first: bool) -> str:
     family = _family(link.own)
     return f"""\
 	UDP{" Default" if first else ""} {{

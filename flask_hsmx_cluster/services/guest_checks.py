@@ -57,8 +57,8 @@ _TO_DHCP_CLIENTS = (
     (0x06, 0, 0, 0),
 )
 #: Consecutive failures that make a fault, and the retry delay after a failure, s.
-FAILURES = 3
-AGAIN_S = 1.0
+MAX_FAILURES = 3
+RETRY_INTERVAL_S = 1.0
 #: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
 GRACE_S = 10.0
 
@@ -80,12 +80,12 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
     page = f"http://{host}{path}"
     head = b""
     deadline = boot_time_s() + limit_s
-    with _asking(page), socket.create_connection((address, port), limit_s) as line:
-        line.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-        while len(head) < len("HTTP/1.1 200") and (more := _receive(line, deadline)):
+    with _expect_answer(page), socket.create_connection((address, port), limit_s) as connection:
+        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        while len(head) < len("HTTP/1.1 200") and (more := _receive(connection, deadline)):
             head += more
         with contextlib.suppress(OSError):  # a server logs a client that leaves early
-            while _receive(line, deadline):
+            while _receive(connection, deadline):
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
@@ -97,7 +97,7 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
 def dns(address: str, name: str, limit_s: float) -> None:
     """Ask for the address of a name."""
     server = Sentence("DNS at %(address)s", address=address)
-    with _asking(server):
+    with _expect_answer(server):
         try:
             code, answers = _query(address, name, _AAAA if ":" in address else _A, limit_s)
         except TimeoutError:
@@ -121,18 +121,21 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
     number = os.urandom(4)
     offered = False
     with (
-        _asking(Sentence("DHCP on %(device)s", device=device)),
+        _expect_answer(Sentence("DHCP on %(device)s", device=device)),
         _dhcp_listener(device) as listener,
         socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as sender,
     ):
         # The kernel gives a broadcast to the wire and to this machine's own servers.
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
-        sender.sendto(_discover(number, mac=listener.getsockname()[4]), ("255.255.255.255", 0))
+        sender.sendto(_build_discover(number, mac=listener.getsockname()[4]), ("255.255.255.255", 0))
         with contextlib.suppress(TimeoutError):
             while packet := _receive(listener, deadline):
                 reply = packet[(packet[0] & 15) * 4 + 8 :]
-                if reply[4:8] == number and (options := dict(_options(reply[240:]))).get(_DHCP_TYPE) == b"\2":
+                if (
+                    reply[4:8] == number
+                    and (options := dict(_parse_dhcp_options(reply[240:]))).get(_DHCP_TYPE) == b"\2"
+                ):
                     if options.get(_DHCP_ROUTER, b"")[:4] == socket.inet_aton(router):
                         return
                     offered = True
@@ -146,13 +149,13 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
 def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
     """Connect to the outside from an address of the guests' network, so that their routes and NAT apply."""
     switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
-    with _asking(Sentence("Interface %(device)s", device=device)):
+    with _expect_answer(Sentence("Interface %(device)s", device=device)):
         if Path("/proc/sys", switch).read_text().strip() == "0":
             raise NotServed(Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch))
     try:
-        outside(targets, limit_s, source=address)
+        probe_internet(targets, limit_s, source=address)
     except NotServed:
-        outside(targets, limit_s)
+        probe_internet(targets, limit_s)
         raise NotServed(
             Sentence(
                 "The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.", address=address
@@ -160,7 +163,7 @@ def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_
         ) from None
 
 
-def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = "") -> None:
+def probe_internet(targets: Sequence[tuple[str, int]], limit_s: float, source: str = "") -> None:
     """Connect to one of the targets by TCP."""
     problems = []
     for host, port in targets:
@@ -175,46 +178,46 @@ def outside(targets: Sequence[tuple[str, int]], limit_s: float, source: str = ""
 
 def answers_ping(address: str, limit_s: float) -> bool:
     """Return whether an address answers an echo request."""
-    six = ":" in address
+    is_ipv6 = ":" in address
     deadline = boot_time_s() + limit_s
-    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if six else (socket.AF_INET, socket.IPPROTO_ICMP)
-    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as line:
-        line.connect((address, 0))
-        line.send(_ECHO_6 if six else _ECHO)
-        while packet := _receive(line, deadline):
-            if packet[-8:].startswith(b"\x81" if six else b"\0") and packet.endswith(_ECHO[4:]):
+    family, protocol = (socket.AF_INET6, socket.IPPROTO_ICMPV6) if is_ipv6 else (socket.AF_INET, socket.IPPROTO_ICMP)
+    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as connection:
+        connection.connect((address, 0))
+        connection.send(_ECHO_6 if is_ipv6 else _ECHO)
+        while packet := _receive(connection, deadline):
+            if packet[-8:].startswith(b"\x81" if is_ipv6 else b"\0") and packet.endswith(_ECHO[4:]):
                 return True
     return False
 
 
 def own_address_beside(address: str, device: str) -> str:
     """Return this machine's address in the network of another address; empty if it has none."""
-    with contextlib.suppress(OSError), _datagrams(address) as line:
+    with contextlib.suppress(OSError), _udp_socket(address) as connection:
         if ":" in address:
-            line.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
-        line.setsockopt(socket.SOL_SOCKET, socket.SO_DONTROUTE, 1)
-        line.connect((address, _DNS_PORT))  # nothing is sent
-        return "" if (own := str(line.getsockname()[0])).startswith("fe80:") else own
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_DONTROUTE, 1)
+        connection.connect((address, _DNS_PORT))  # nothing is sent
+        return "" if (own := str(connection.getsockname()[0])).startswith("fe80:") else own
     return ""
 
 
 @contextlib.contextmanager
-def _asking(whom: str) -> Iterator[None]:
+def _expect_answer(server: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.", whom=whom, why=cause_of(error))) from None
+        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.", whom=server, why=cause_of(error))) from None
 
 
-def _datagrams(address: str) -> socket.socket:
+def _udp_socket(address: str) -> socket.socket:
     return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
 
 
-def _receive(line: socket.socket, deadline: float) -> bytes:
+def _receive(connection: socket.socket, deadline: float) -> bytes:
     if (left_s := deadline - boot_time_s()) <= 0:
         raise TimeoutError
-    line.settimeout(left_s)
-    return line.recv(65536)
+    connection.settimeout(left_s)
+    return connection.recv(65536)
 
 
 def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tuple[int, int]:
@@ -222,10 +225,10 @@ def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tu
     deadline = boot_time_s() + limit_s
     number = os.urandom(2)
     labels = b"".join(bytes([len(label)]) + label for label in name.rstrip(".").encode().split(b"."))
-    with _datagrams(address) as line:
-        line.connect((address, _DNS_PORT))
-        line.send(number + struct.pack("!HH6x", 0x0100, 1) + labels + struct.pack("!xHH", *kind))
-        while len(response := _receive(line, deadline)) < 12 or response[:2] != number:
+    with _udp_socket(address) as connection:
+        connection.connect((address, _DNS_PORT))
+        connection.send(number + struct.pack("!HH6x", 0x0100, 1) + labels + struct.pack("!xHH", *kind))
+        while len(response := _receive(connection, deadline)) < 12 or response[:2] != number:
             pass
     return response[3] & 15, int.from_bytes(response[6:8])
 
@@ -233,7 +236,7 @@ def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tu
 @contextlib.contextmanager
 def _dhcp_listener(device: str) -> Iterator[socket.socket]:
     """Capture incoming and outgoing packets to DHCP clients on a port."""
-    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *line) for line in _TO_DHCP_CLIENTS))
+    code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *instruction) for instruction in _TO_DHCP_CLIENTS))
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
         program = struct.pack("@HP", len(_TO_DHCP_CLIENTS), ctypes.addressof(code))
         listener.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
@@ -241,14 +244,14 @@ def _dhcp_listener(device: str) -> Iterator[socket.socket]:
         yield listener
 
 
-def _discover(number: bytes, mac: bytes) -> bytes:
+def _build_discover(number: bytes, mac: bytes) -> bytes:
     """Return a DHCPDISCOVER with its UDP header. It asks for the answer as a broadcast."""
     message = struct.pack("!BBBx4s2xH16x16s192x", 1, 1, 6, number, 0x8000, mac) + _DHCP_COOKIE
     message = (message + bytes((_DHCP_TYPE, 1, 1, _DHCP_WANTED, 1, _DHCP_ROUTER, _DHCP_END))).ljust(300, b"\0")
     return struct.pack("!HHH2x", _DHCP_CLIENT, _DHCP_SERVER, 8 + len(message)) + message
 
 
-def _options(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _parse_dhcp_options(data: bytes) -> Iterator[tuple[int, bytes]]:
     while len(data := data.lstrip(b"\0")) >= 2 and data[0] != _DHCP_END:
         yield data[0], data[2 : 2 + data[1]]
         data = data[2 + data[1] :]
@@ -265,14 +268,16 @@ class ProbeState:
     since: float = field(default_factory=boot_time_s)
     settled_at: float | None = None  # the last result that was good or bad
 
-    def take(self, probe: Callable[[], None]) -> None:
+    def run(self, probe: Callable[[], None]) -> None:
         try:
             probe()
         except NotServed as error:
             self.problem = error.args[0]
             self.upstream = error.upstream
             self.failures = self.failures + 1
-            self.state = "bad" if self.failures >= FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
+            self.state = (
+                "bad" if self.failures >= MAX_FAILURES and boot_time_s() - self.since >= GRACE_S else "doubtful"
+            )
         else:
             self.state = "good"
             self.problem = ""
@@ -285,7 +290,7 @@ class ProbeState:
         return {"state": self.state, "problem": self.problem, "upstream": self.upstream}
 
 
-class _Asker:
+class _Prober:
     """One check in one role, with threads of its own: a server that hangs delays no other check.
 
     :param own: this gateway's own address next to each shared one. Only a passive gateway can look that up.
@@ -305,7 +310,9 @@ class _Asker:
         self.served = ProbeState()
         self.standby = ProbeState()
         self.ended = threading.Event()
-        for probe in (self._as_guest, self._test_self) if self.check.has_self_test else (self._as_guest,):
+        for probe in (
+            (self._probe_as_guest, self._probe_standby) if self.check.has_self_test else (self._probe_as_guest,)
+        ):
             if self.address:
                 threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
 
@@ -328,17 +335,17 @@ class _Asker:
             holds=standby.settled_at is not None and standby.state != "bad",
             text=text,
             observed_at=standby.settled_at,
-            max_age_s=MAX_AGE_S + check.every_s + FAILURES * 2 * check.limit_s,
+            max_age_s=MAX_AGE_S + check.every_s + MAX_FAILURES * 2 * check.limit_s,
         )
 
     def _repeat(self, probe: Callable[[], ProbeState]) -> None:
-        wait_s = soon_s = min(AGAIN_S, self.check.every_s)
+        wait_s = retry_s = min(RETRY_INTERVAL_S, self.check.every_s)
         while not self.ended.wait(wait_s):
-            wait_s = soon_s if probe().state == "doubtful" else self.check.every_s
+            wait_s = retry_s if probe().state == "doubtful" else self.check.every_s
 
-    def _as_guest(self) -> ProbeState:
+    def _probe_as_guest(self) -> ProbeState:
         if self.active or self._reaches_active():
-            self.served.take(lambda: self._ask(self.address))
+            self.served.run(lambda: self._probe_with_fallback(self.address))
         else:
             self.served = ProbeState()
         return self.served
@@ -349,11 +356,11 @@ class _Asker:
             return False
         return answers_ping(self.address, self.check.limit_s)
 
-    def _test_self(self) -> ProbeState:
-        self.standby.take(self._self_test)
+    def _probe_standby(self) -> ProbeState:
+        self.standby.run(self._run_self_test)
         return self.standby
 
-    def _self_test(self) -> None:
+    def _run_self_test(self) -> None:
         check = self.check
         if check.command:
             try:
@@ -361,28 +368,28 @@ class _Asker:
             except CommandFailed as error:
                 raise NotServed(error.message) from None
         if check.runs_on == "both" and check.kind == "uplink":
-            outside(check.targets(), check.limit_s)
+            probe_internet(check.targets(), check.limit_s)
         elif check.runs_on == "both":
             if not self.active:
                 loopback = "::1" if check.ipv6 else "127.0.0.1"
                 self._own[self.address] = own_address_beside(self.address, self._device) or loopback
-            self._ask(self._own.get(self.address, self.address))
+            self._probe_with_fallback(self._own.get(self.address, self.address))
 
-    def _ask(self, address: str) -> None:
+    def _probe_with_fallback(self, address: str) -> None:
         try:
-            self._request(address)
+            self._probe_address(address)
         except NotServed:
             if not self._fallback or address != self.address or (self.check.name, address) in self._in_use:
                 raise
-            self._request(self._fallback)
+            self._probe_address(self._fallback)
         else:
             self._in_use.add((self.check.name, address))
 
-    def _request(self, address: str) -> None:
+    def _probe_address(self, address: str) -> None:
         check = self.check
         match check.kind:
             case "portal":
-                portal(address, *check.page(), check.limit_s)
+                portal(address, *check.portal_address(), check.limit_s)
             case "dns":
                 dns(address, check.ask, check.limit_s)
             case "dhcp":
@@ -400,46 +407,48 @@ class GuestChecks(Participant):
     def __init__(self) -> None:
         self._setup = GuestChecksSetup()
         self._active = False
-        self._askers: list[_Asker] = []
+        self._probers: list[_Prober] = []
         self._own: dict[str, str] = {}
         self._in_use: set[tuple[str, str]] = set()
         self._reached: set[str] = set()  #: addresses that the other gateway has ever answered on
 
     def configure(self, data: Mapping[str, object]) -> None:
         self._setup = read(GuestChecksSetup, data)
-        self._begin(self._active)
+        self._restart_probers(self._active)
 
     def after_active(self) -> None:
-        self._begin(active=True)
+        self._restart_probers(active=True)
 
     def after_passive(self) -> None:
-        self._begin(active=False)
+        self._restart_probers(active=False)
 
     def tick(self, now_s: float) -> None:
-        self._reached |= {asker.address for asker in self._askers if not asker.active and asker.served.state == "good"}
+        self._reached |= {
+            prober.address for prober in self._probers if not prober.active and prober.served.state == "good"
+        }
 
     def status(self) -> GuestChecksReport:
-        askers = self._askers
+        probers = self._probers
         return {
-            "checks": [self._check_status(asker) for asker in askers],
-            "proofs": [proof_to_json(proof) for asker in askers if (proof := asker.proof())],
+            "checks": [self._check_status(prober) for prober in probers],
+            "proofs": [proof_to_json(proof) for prober in probers if (proof := prober.proof())],
         }
 
-    def _check_status(self, asker: _Asker) -> GuestCheckStatus:
+    def _check_status(self, prober: _Prober) -> GuestCheckStatus:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.
-        served = asker.served if asker.active or asker.address in self._reached else ProbeState()
+        served = prober.served if prober.active or prober.address in self._reached else ProbeState()
         return {
-            "name": asker.check.name,
-            "kind": asker.check.kind,
-            "port": asker.check.port,
-            "address": asker.address,
-            "active": asker.active,
+            "name": prober.check.name,
+            "kind": prober.check.kind,
+            "port": prober.check.port,
+            "address": prober.address,
+            "active": prober.active,
             "served": served.result(),
-            "standby": asker.standby.result(),
+            "standby": prober.standby.result(),
         }
 
-    def _begin(self, active: bool) -> None:
-        for asker in self._askers:
-            asker.ended.set()
+    def _restart_probers(self, active: bool) -> None:
+        for prober in self._probers:
+            prober.ended.set()
         self._active = active
-        self._askers = [_Asker(active, self._own, self._in_use, target) for target in self._setup.checks]
+        self._probers = [_Prober(active, self._own, self._in_use, target) for target in self._setup.checks]

@@ -22,11 +22,11 @@ from .subprocesses import Program
 from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
 #: Polling period for due checks, s.
-LOOK_INTERVAL_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
 @dataclass
-class _Found:
+class _CheckResult:
     """The last result of a check.
 
     :param problem: empty if all was well.
@@ -47,7 +47,7 @@ class Checks(Participant):
         self._runner = runner
         self._owner = ""
         self._checks: list[Check] = []
-        self._found: dict[str, _Found] = {}
+        self._results: dict[str, _CheckResult] = {}
         self._due: dict[str, float] = {}
         self._thread: threading.Thread | None = None
 
@@ -55,17 +55,17 @@ class Checks(Participant):
         setup = read(ChecksSetup, data)
         self._owner = setup.owner
         self._checks = list(setup.checks)
-        called = any(not check.command for check in self._checks)
-        self._runner.use(self.name, setup.runner if called else (), self._owner)
-        self._runner.keep()
-        self._found = {}
+        has_callables = any(not check.command for check in self._checks)
+        self._runner.set_user(self.name, setup.runner if has_callables else (), self._owner)
+        self._runner.ensure_running()
+        self._results = {}
         self._due = {}
         if self._checks and self._thread is None:
             self._thread = threading.Thread(target=self._run, name="checks", daemon=True)
             self._thread.start()
 
     def tick(self, now_s: float) -> None:
-        self._runner.keep()
+        self._runner.ensure_running()
 
     def status(self) -> ChecksReport:
         now = boot_time_s()
@@ -77,16 +77,16 @@ class Checks(Participant):
 
     def _alarms(self) -> Iterator[Alarm]:
         for check in self._checks:
-            if (found := self._found.get(check.name)) and found.problem:
+            if (result := self._results.get(check.name)) and result.problem:
                 text = Sentence(
-                    "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem
+                    "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=result.problem
                 )
-                yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, found.remedy)
+                yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
 
     def _proof(self, check: Check) -> Proof:
         """Only a check that may move the role has a proof. The others may depend on the role."""
         name = check.name
-        result = self._found.get(check.name)
+        result = self._results.get(check.name)
         key = f"check_{name}"
         subject = Sentence("Check %(name)s", name=name)
         if result is None:
@@ -99,14 +99,14 @@ class Checks(Participant):
         return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
     def _check_status(self, check: Check, now: float) -> CheckStatus:
-        found = self._found.get(check.name)
+        result = self._results.get(check.name)
         return {
             "name": check.name,
             "moves_role": check.moves_role,
             "every_s": check.every_s,
-            "state": "unknown" if found is None else "bad" if found.problem else "good",
-            "problem": found.problem if found else "",
-            "checked_s": round(now - found.at, 1) if found else None,
+            "state": "unknown" if result is None else "bad" if result.problem else "good",
+            "problem": result.problem if result else "",
+            "checked_s": round(now - result.at, 1) if result else None,
         }
 
     def _run(self) -> None:
@@ -114,11 +114,11 @@ class Checks(Participant):
             for check in self._checks:
                 if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
                     with contextlib.suppress(AppNotLoaded):  # nothing new is known
-                        self._found[check.name] = self._carry_out(check)
+                        self._results[check.name] = self._run_check(check)
                     self._due[check.name] = boot_time_s() + check.every_s
-            time.sleep(LOOK_INTERVAL_S)
+            time.sleep(POLL_INTERVAL_S)
 
-    def _carry_out(self, check: Check) -> _Found:
+    def _run_check(self, check: Check) -> _CheckResult:
         """Run a check.
 
         :raises AppNotLoaded: it was not carried out.
@@ -132,5 +132,5 @@ class Checks(Participant):
         except AppNotLoaded:
             raise
         except ClusterError as error:
-            return _Found(boot_time_s(), error.message, error.remedy)
-        return _Found(boot_time_s(), "")
+            return _CheckResult(boot_time_s(), error.message, error.remedy)
+        return _CheckResult(boot_time_s(), "")

@@ -26,22 +26,22 @@ from . import startable
 from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook
 from .interface import Participant, Transition, alarm_to_json, proof_to_json
-from .subprocesses import CommandFailed, Program, end, end_left_behind
+from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
 #: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
-AGAIN_S = 5.0
-MAX_AGAIN_S = 160.0
+MIN_RESTART_DELAY_S = 5.0
+MAX_RESTART_DELAY_S = 160.0
 #: The runner ends a call at its limit. Its reply may take this much longer, s.
-ANSWER_S = 0.2
+REPLY_GRACE_S = 0.2
 #: An app that is not loaded after this time is an alarm, s.
-MAX_LOAD_S = 60.0
+LOAD_TIMEOUT_S = 60.0
 _UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
-_SEE = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
+_SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 #: A failure is shown until the hook has worked again, or for this long, s.
-SHOWN_S = 24 * 3600.0
+MAX_FAILURE_AGE_S = 24 * 3600.0
 
 
 class HookContext(TypedDict):
@@ -73,42 +73,42 @@ class Runner:
         self._number = 0
         self._waiting: dict[int, Future[str]] = {}
         self._started_at = float("-inf")
-        self._again_s = 0.0
+        self._restart_delay_s = 0.0
         self._gone_at = 0.0
         self._lock = threading.Lock()  # guards the state of calls; held briefly
-        self._tending = threading.Lock()  # held during start and stop; finding leftover processes is slow
+        self._process_lock = threading.Lock()  # held during start and stop; finding leftover processes is slow
         self.ready = False  #: the app is loaded
         self.responsive_at: float | None = None  #: when the loaded app was last seen waiting for calls
 
-    def use(self, user: str, argv: Argv, owner: str) -> None:
-        """Register or unregister a user. :meth:`keep` starts the runner.
+    def set_user(self, user: str, argv: Argv, owner: str) -> None:
+        """Register or unregister a user. :meth:`ensure_running` starts the runner.
 
         :param argv: its command; empty: the user needs it no more.
         :param owner: this gateway's state directory.
         """
-        with self._tending:
+        with self._process_lock:
             if not self._users:
                 self._gone_at = boot_time_s()
             self._users = self._users | {user} if argv else self._users - {user}
             if argv and (argv, f"{owner}:app") != (self._argv, self._mark):
-                self._end()
-                self._again_s = 0.0
+                self._stop()
+                self._restart_delay_s = 0.0
                 self._argv = argv
                 self._mark = f"{owner}:app"
-                end_left_behind(self._mark)
+                kill_leftovers(self._mark)
             if not self._users:
-                self._end()
+                self._stop()
 
     @property
     def needed(self) -> bool:
         return bool(self._users)
 
-    def keep(self) -> None:
+    def ensure_running(self) -> None:
         """Start it if it is needed and does not run. Only a thread that lasts may call this: the process ends with it.
 
         :raises CommandFailed: it cannot be started.
         """
-        if not self._tending.acquire(blocking=False):
+        if not self._process_lock.acquire(blocking=False):
             return  # another thread is at it
         try:
             if self._program is not None:
@@ -116,30 +116,30 @@ class Runner:
                     if self.ready and self._program.is_responsive():
                         self.responsive_at = boot_time_s()
                     return
-                self._end()  # what a callable has forked may keep the connection open
-            if self._users and boot_time_s() - self._started_at >= self._again_s:
+                self._stop()  # what a callable has forked may keep the connection open
+            if self._users and boot_time_s() - self._started_at >= self._restart_delay_s:
                 self._start()
         finally:
-            self._tending.release()
+            self._process_lock.release()
 
     def _start(self) -> None:
         self._started_at = boot_time_s()
-        self._again_s = min(max(AGAIN_S, 2 * self._again_s), MAX_AGAIN_S)
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with theirs:
+        self._restart_delay_s = min(max(MIN_RESTART_DELAY_S, 2 * self._restart_delay_s), MAX_RESTART_DELAY_S)
+        own_socket, runner_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with runner_socket:
             program = Program(
                 self._argv,
                 self._mark,
                 captured=False,
                 privileged=False,
-                pass_fds=(theirs.fileno(),),
-                environment={RUNNER_FD: str(theirs.fileno())},
+                pass_fds=(runner_socket.fileno(),),
+                environment={RUNNER_FD: str(runner_socket.fileno())},
             )
         with self._lock:
             self._program = program
-            self._socket = ours
+            self._socket = own_socket
             self._waiting = {}
-        threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
+        threading.Thread(target=self._read, args=(own_socket, self._waiting), name="runner", daemon=True).start()
 
     def call(self, number: int, limit_s: float, context: HookContext | None) -> None:
         """Run a callable and wait for it.
@@ -150,44 +150,44 @@ class Runner:
         """
         with self._lock:
             if self._socket is None:
-                raise AppNotLoaded(Sentence("the app is not loaded."), _SEE)
+                raise AppNotLoaded(Sentence("the app is not loaded."), _SEE_LOG)
             self._number += 1
-            this = self._number
+            call_id = self._number
             answer = Future[str]()
             waiting = self._waiting
             program = self._program
-            waiting[this] = answer
-            message = {"id": this, "number": number, "limit_s": limit_s, "told": context}
+            waiting[call_id] = answer
+            message = {"id": call_id, "number": number, "limit_s": limit_s, "told": context}
             with contextlib.suppress(OSError):  # then nobody answers
                 self._socket.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
         try:
-            error = answer.result(limit_s + ANSWER_S)
+            error = answer.result(limit_s + REPLY_GRACE_S)
         except TimeoutError:
             if program is not None and program.code() is not None:  # what it has forked keeps the connection open
-                raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE) from None
+                raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE_LOG) from None
             late = Sentence("it did not finish within %(seconds)s s and was killed.", seconds=f"{limit_s:.1f}")
             raise CommandFailed(late, Sentence("Find out what it is waiting for.")) from None
         finally:
-            waiting.pop(this, None)
+            waiting.pop(call_id, None)
         if error:
             raise CommandFailed(
                 Sentence("%(text)s.", text=error), Sentence("See the agent's log (journalctl -u hsmx-cluster-agent).")
             )
 
-    def _end(self) -> None:
+    def _stop(self) -> None:
         """Stop the runner and its children."""
         with self._lock:
             if self._socket is not None:
                 with contextlib.suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RDWR)
-            self._part()
+            self._mark_disconnected()
             program = self._program
             self._program = None
         if program is not None:
-            end([program], 0.2)
-            end_left_behind(self._mark)
+            terminate_all([program], 0.2)
+            kill_leftovers(self._mark)
 
-    def _part(self) -> None:
+    def _mark_disconnected(self) -> None:
         """Mark the runner as disconnected."""
         if self.ready:
             self._gone_at = boot_time_s()
@@ -196,47 +196,47 @@ class Runner:
 
     def alarms(self) -> list[Alarm]:
         """Return the alarm if the app cannot be loaded."""
-        if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
+        if not self.needed or self.ready or boot_time_s() - self._gone_at < LOAD_TIMEOUT_S:
             return []
-        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE)
+        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
         return [Alarm("hooks_app", "critical", _NOT_LOADED, remedy)]
 
-    def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
+    def _read(self, own_socket: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
-        with ours:
+        with own_socket:
             with contextlib.suppress(OSError):  # one that was killed with requests unread resets the connection
-                while data := ours.recv(65536):
+                while data := own_socket.recv(65536):
                     with self._lock:
-                        if self._socket is ours:
+                        if self._socket is own_socket:
                             self.ready = True
-                            self._again_s = AGAIN_S
-                    _take(data, waiting)
+                            self._restart_delay_s = MIN_RESTART_DELAY_S
+                    _dispatch_reply(data, waiting)
             with self._lock:
-                if self._socket is ours:  # the runner exited unasked
-                    self._part()
+                if self._socket is own_socket:  # the runner exited unasked
+                    self._mark_disconnected()
         while waiting:
             with contextlib.suppress(KeyError):  # the caller has just timed out
                 waiting.popitem()[1].set_exception(
                     AppNotLoaded(
                         Sentence("the process that runs the app's hooks has exited."),
-                        _SEE,
+                        _SEE_LOG,
                     )
                 )
 
 
-def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
+def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
     """Pass a reply to its caller. A callable may have written garbage, or replied twice."""
     try:
         answer = json.loads(data)
-        asked = waiting.pop(answer["id"], None)
+        future = waiting.pop(answer["id"], None)
         error = str(restored(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()
-    if asked is not None:
+    if future is not None:
         error = redacted_output(error, environment=os.environ)
-        asked.set_result((error if error.isprintable() else printable_only(error))[:300])
+        future.set_result((error if error.isprintable() else printable_only(error))[:300])
 
 
 @dataclass
@@ -254,8 +254,8 @@ class Hooks(Participant):
     name = HOOKS.name
     order = 60
 
-    def __init__(self, situation: Transition, runner: Runner) -> None:
-        self._situation = situation
+    def __init__(self, transition: Transition, runner: Runner) -> None:
+        self._transition = transition
         self._hooks: list[Hook] = []
         self._runner = runner
         self._mark = ""
@@ -268,25 +268,25 @@ class Hooks(Participant):
     def configure(self, data: Mapping[str, object]) -> None:
         setup = read(HooksSetup, data)
         self._mark = f"{setup.owner}:hooks"
-        end_left_behind(self._mark)
+        kill_leftovers(self._mark)
         self._hooks = sorted(setup.hooks, key=lambda hook: hook.order)
-        called = any(not hook.command for hook in self._hooks)
-        self._runner.use(self.name, setup.runner if called else (), setup.owner)
-        self._runner.keep()
+        has_callables = any(not hook.command for hook in self._hooks)
+        self._runner.set_user(self.name, setup.runner if has_callables else (), setup.owner)
+        self._runner.ensure_running()
 
     def before_active(self) -> None:
         self._is_passive = False
-        self._call("before_active", "active")
+        self._call_hooks("before_active", "active")
 
     def after_active(self) -> None:
-        self._call("after_active", "active")
+        self._call_hooks("after_active", "active")
 
     def before_passive(self) -> None:
-        self._call("before_passive", "passive")
+        self._call_hooks("before_passive", "passive")
 
     def after_passive(self) -> None:
         self._is_passive = True
-        self._call("after_passive", "passive")
+        self._call_hooks("after_passive", "passive")
 
     def stop_now(self) -> None:
         if (running := self._running) is not None:
@@ -296,7 +296,7 @@ class Hooks(Participant):
         if self._inspected_at is None or now_s - self._inspected_at >= startable.REINSPECT_INTERVAL_S:
             self._obstacle = next(self._obstacles(), "")
             self._inspected_at = now_s
-        self._runner.keep()
+        self._runner.ensure_running()
 
     def status(self) -> HooksReport:
         now = boot_time_s()
@@ -328,7 +328,7 @@ class Hooks(Participant):
             yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
-            if outcome and outcome.error and now - outcome.at < SHOWN_S:
+            if outcome and outcome.error and now - outcome.at < MAX_FAILURE_AGE_S:
                 yield Alarm(
                     f"hook_{hook.step}_{hook.name}",
                     "warning",
@@ -357,18 +357,18 @@ class Hooks(Participant):
             "problem": outcome.error.message if outcome and outcome.error else "",
         }
 
-    def _call(self, step: str, role: str) -> None:
+    def _call_hooks(self, step: str, role: str) -> None:
         """Call the hooks of a step in order.
 
         :raises CommandFailed: a hook failed; the others were still called.
         """
-        context = HookContext(step=step, role=role, reason=self._situation.reason, term=self._situation.term)
+        context = HookContext(step=step, role=role, reason=self._transition.reason, term=self._transition.term)
         failed = []
         for hook in (candidate for candidate in self._hooks if candidate.step == step):
             began = boot_time_s()
             error = None
             try:
-                self._call_one(hook, context)
+                self._call_hook(hook, context)
             except ClusterError as problem:
                 error = problem
                 failed.append(
@@ -378,7 +378,7 @@ class Hooks(Participant):
         if failed:
             raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
 
-    def _call_one(self, hook: Hook, context: HookContext) -> None:
+    def _call_hook(self, hook: Hook, context: HookContext) -> None:
         if hook.command:
             variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)

@@ -30,7 +30,7 @@ class Stage(StrEnum):
     PASSIVE = "after_passive"
 
     @property
-    def upwards(self) -> bool:
+    def activates(self) -> bool:
         """Whether it leads to the active role."""
         return self in (Stage.BEFORE_ACTIVE, Stage.ACTIVE)
 

@@ -17,26 +17,26 @@ from .api import ServiceStatus
 from .config import Argv, Service
 from .interface import Participant, alarm_to_json, proof_to_json
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
-from .subprocesses import CommandFailed, Program, end, end_left_behind
+from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import SERVICES, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
 #: Period of a service's status command, s.
 STATUS_INTERVAL_S = 3.0
 #: Restart back-off of a service that has died, s: first and longest wait. It doubles.
-AGAIN_AFTER_S = 1.0
-MAX_AGAIN_S = 60.0
+MIN_RESTART_DELAY_S = 1.0
+MAX_RESTART_DELAY_S = 60.0
 #: Uptime after which earlier failures are forgotten, s.
-STEADY_S = 30.0
+STABLE_UPTIME_S = 30.0
 #: A program in the foreground is given this long to end in a handover, and when the agent is silent, s.
-END_S = 0.4
-END_NOW_S = 0.2
+STOP_TIMEOUT_S = 0.4
+EMERGENCY_STOP_TIMEOUT_S = 0.2
 
 UNKNOWN = float("-inf")
 _RETRIED = Sentence("It is retried automatically.")
 
 
-class Managed:
+class ManagedService:
     """One service at run time."""
 
     def __init__(self, service: Service, owner: str) -> None:
@@ -47,13 +47,13 @@ class Managed:
         self.problem: ClusterError | None = None
         self.since = boot_time_s()
         self.failures = 0
-        self.again_at = float("-inf")
-        self.asked_at = UNKNOWN  #: when it was last known whether it runs
+        self.retry_at = float("-inf")
+        self.status_checked_at = UNKNOWN  #: when it was last known whether it runs
         self.stale: ClusterError | None = None  #: why its refresh failed when this gateway became active
         self.refresh_at = float("-inf")
         self.obstacle = ""  #: why it could not be started
         self.inspected_at: float | None = None  #: when that was last checked; None while this gateway is active
-        self.looked_at = UNKNOWN  #: when it was last seen running or stopped
+        self.observed_at = UNKNOWN  #: when it was last seen running or stopped
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return the commands for start, stop and status."""
@@ -66,20 +66,20 @@ class Managed:
             )
         return self.service.start, self.service.stop, self.service.status
 
-    def turned(self, runs: bool) -> None:
+    def set_running(self, runs: bool) -> None:
         """Note that it runs now, or not."""
         if runs is not self.runs:
             self.runs = runs
             self.since = boot_time_s()
 
-    def failed(self, error: ClusterError, now_s: float | None = None) -> None:
+    def record_failure(self, error: ClusterError, now_s: float | None = None) -> None:
         """Record a failure, and schedule a retry with back-off."""
         self.problem = error
         now_s = boot_time_s() if now_s is None else now_s
-        self.again_at = now_s + min(AGAIN_AFTER_S * 2**self.failures, MAX_AGAIN_S)
+        self.retry_at = now_s + min(MIN_RESTART_DELAY_S * 2**self.failures, MAX_RESTART_DELAY_S)
         self.failures = min(self.failures + 1, 10)
 
-    def look(self, now: float) -> None:
+    def poll(self, now: float) -> None:
         """See whether it runs.
 
         :param now: boot time, s.
@@ -88,24 +88,24 @@ class Managed:
             code = self.program.code() if self.program else None
             if self.program is not None and code is not None:
                 self.program = None
-                end_left_behind(self.mark)  # a service that daemonises would multiply with each restart
+                kill_leftovers(self.mark)  # a service that daemonises would multiply with each restart
                 why = Sentence("it exited with status %(code)s.", code=code)
-                self.failed(
+                self.record_failure(
                     CommandFailed(
                         why, Sentence("See its output in the agent's log (journalctl -u hsmx-cluster-agent).")
                     ),
                     now,
                 )
-            self.turned(self.program is not None)
-            self.looked_at = now
-        elif now - self.asked_at >= STATUS_INTERVAL_S:
-            self.asked_at = now
+            self.set_running(self.program is not None)
+            self.observed_at = now
+        elif now - self.status_checked_at >= STATUS_INTERVAL_S:
+            self.status_checked_at = now
             ran = self.runs
-            self.turned(Program(self.commands()[2], self.mark).wait(self.service.limit_s) == 0)
-            self.looked_at = now
+            self.set_running(Program(self.commands()[2], self.mark).wait(self.service.limit_s) == 0)
+            self.observed_at = now
             if ran and not self.runs:
-                self.failed(CommandFailed(Sentence("it has stopped."), Sentence("See the service's log.")), now)
-        if self.runs and now - self.since > STEADY_S:
+                self.record_failure(CommandFailed(Sentence("it has stopped."), Sentence("See the service's log.")), now)
+        if self.runs and now - self.since > STABLE_UPTIME_S:
             self.failures = 0
             self.problem = None
 
@@ -128,7 +128,7 @@ class Managed:
         runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
         subject = Sentence("Service %(name)s", name=name)
-        if self.inspected_at is None or self.looked_at == UNKNOWN:
+        if self.inspected_at is None or self.observed_at == UNKNOWN:
             return Proof(key, subject, False, Sentence("Service %(name)s has not been checked yet.", name=name))
         if self.obstacle:
             text = self.obstacle_text()
@@ -141,7 +141,7 @@ class Managed:
         else:
             text = Sentence("Service %(name)s is installed on the passive gateway.", name=name)
         holds = not self.obstacle and self.runs is runs_on_both
-        return Proof(key, subject, holds, text, min(self.inspected_at, self.looked_at), max_age_s)
+        return Proof(key, subject, holds, text, min(self.inspected_at, self.observed_at), max_age_s)
 
     def obstacle_text(self) -> str:
         return Sentence("Service %(name)s would fail at a takeover: %(why)s", name=self.service.name, why=self.obstacle)
@@ -153,7 +153,7 @@ class Managed:
             self.stale = None
         except CommandFailed as error:
             self.stale = error
-            self.refresh_at = boot_time_s() + AGAIN_AFTER_S
+            self.refresh_at = boot_time_s() + MIN_RESTART_DELAY_S
 
     def status(self, wanted: bool) -> ServiceStatus:
         service = self.service
@@ -181,10 +181,10 @@ class FirmwareServices(Participant):
     order = 50
 
     def __init__(self) -> None:
-        self._all: list[Managed] = []
+        self._services: list[ManagedService] = []
         self._owner = ""
         self._allowed: frozenset[str] = frozenset()  #: active-only services that may run: ``before``, ``after``
-        self._loose: list[Program] = []  #: programs that are not waited for
+        self._detached: list[Program] = []  #: programs that are not waited for
         self._lock = threading.Lock()  # makes checking ``_allowed`` and starting atomic
 
     # -- steps ------------------------------------------------------------------------------------------------
@@ -192,13 +192,13 @@ class FirmwareServices(Participant):
     def configure(self, data: Mapping[str, object]) -> None:
         setup = read(ServicesSetup, data)
         self._owner = setup.owner or self._owner
-        stated = setup.services
-        kept = {managed.service.name: managed for managed in self._all if managed.service in stated}
-        gone = [managed for managed in self._all if managed.service.name not in kept]
-        end_left_behind(
-            *(f"{self._owner}:{service.name}" for service in stated if service.run and service.name not in kept)
+        declared = setup.services
+        kept = {managed.service.name: managed for managed in self._services if managed.service in declared}
+        gone = [managed for managed in self._services if managed.service.name not in kept]
+        kill_leftovers(
+            *(f"{self._owner}:{service.name}" for service in declared if service.run and service.name not in kept)
         )
-        self._all = [kept.get(service.name) or Managed(service, self._owner) for service in stated]
+        self._services = [kept.get(service.name) or ManagedService(service, self._owner) for service in declared]
         self._stop(gone)
 
     def before_active(self) -> None:
@@ -206,7 +206,7 @@ class FirmwareServices(Participant):
         try:
             self._start()
         finally:
-            for managed in self._all:
+            for managed in self._services:
                 if managed.service.refresh and self._allowed:
                     managed.refresh()
 
@@ -216,7 +216,7 @@ class FirmwareServices(Participant):
 
     def before_passive(self) -> None:
         self._allow(())
-        for managed in self._all:
+        for managed in self._services:
             managed.stale = None
         self._stop(self._active_only())
 
@@ -227,59 +227,61 @@ class FirmwareServices(Participant):
         self._allow(())
         for managed in self._active_only():
             if not managed.service.run:  # goes on after the end of this process, if need be
-                managed.asked_at = UNKNOWN
-                self._let_go(managed.commands()[1], managed.mark)
+                managed.status_checked_at = UNKNOWN
+                self._start_detached(managed.commands()[1], managed.mark)
                 if managed.service.unit:  # the unit's stop timeout may be long
-                    self._let_go((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
-        end([program for managed in self._active_only() if (program := managed.program)], END_NOW_S)
-        end_left_behind(*(managed.mark for managed in self._active_only() if managed.service.run))
+                    self._start_detached((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
+        terminate_all(
+            [program for managed in self._active_only() if (program := managed.program)], EMERGENCY_STOP_TIMEOUT_S
+        )
+        kill_leftovers(*(managed.mark for managed in self._active_only() if managed.service.run))
 
     def tick(self, now_s: float) -> None:
-        for managed in self._all:
+        for managed in self._services:
             if self._allowed:
                 managed.obstacle = ""
                 managed.inspected_at = None
             else:
                 managed.inspect(now_s)
             try:
-                managed.look(now_s)
-                wanted = self._wanted(managed)
-                if managed.runs is not wanted and now_s >= managed.again_at:
+                managed.poll(now_s)
+                wanted = self._should_run(managed)
+                if managed.runs is not wanted and now_s >= managed.retry_at:
                     if wanted:
-                        self._start_one(managed)
+                        self._start_service(managed)
                     elif managed.service.runs_on == "active":
                         self._stop([managed])
                 if managed.stale and managed.runs and now_s >= managed.refresh_at:
                     managed.refresh()
             except ClusterError as error:
-                managed.failed(error, now_s)
+                managed.record_failure(error, now_s)
 
     def status(self) -> ServicesReport:
-        shown = [managed.status(self._wanted(managed)) for managed in list(self._all)]
-        alarms = [alarm_to_json(alarm) for managed in list(self._all) for alarm in self._alarms(managed)]
-        max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._all)  # they are checked in turn
-        proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._all)]
-        return {"services": shown, "alarms": alarms, "proofs": proofs}
+        services = [managed.status(self._should_run(managed)) for managed in list(self._services)]
+        alarms = [alarm_to_json(alarm) for managed in list(self._services) for alarm in self._alarms(managed)]
+        max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._services)  # they are checked in turn
+        proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._services)]
+        return {"services": services, "alarms": alarms, "proofs": proofs}
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
-    def _let_go(self, argv: Argv, mark: str) -> None:
+    def _start_detached(self, argv: Argv, mark: str) -> None:
         """Start a program that nobody waits for."""
-        self._loose = [program for program in self._loose if program.code() is None]
+        self._detached = [program for program in self._detached if program.code() is None]
         try:
-            self._loose.append(Program(argv, mark, captured=False, tied=False))
+            self._detached.append(Program(argv, mark, captured=False, tied=False))
         except CommandFailed as error:  # the other services must still be stopped
             log.warning("%s", error.message)
 
-    def _allow(self, which: Iterable[str]) -> None:
+    def _allow(self, phases: Iterable[str]) -> None:
         with self._lock:
-            self._allowed = frozenset(which)
+            self._allowed = frozenset(phases)
 
-    def _wanted(self, managed: Managed) -> bool:
+    def _should_run(self, managed: ManagedService) -> bool:
         return managed.service.runs_on == "both" or managed.service.when in self._allowed
 
-    def _active_only(self) -> list[Managed]:
-        return [managed for managed in reversed(self._all) if managed.service.runs_on == "active"]
+    def _active_only(self) -> list[ManagedService]:
+        return [managed for managed in reversed(self._services) if managed.service.runs_on == "active"]
 
     def _start(self) -> None:
         """Start the allowed services that are not running, in order.
@@ -287,25 +289,25 @@ class FirmwareServices(Participant):
         :raises CommandFailed: one could not be started; the others are.
         """
         failed: list[str] = []
-        for managed in self._all:
-            if self._wanted(managed) and not managed.runs:
+        for managed in self._services:
+            if self._should_run(managed) and not managed.runs:
                 try:
-                    self._start_one(managed)
+                    self._start_service(managed)
                 except ClusterError as error:
-                    managed.failed(error)
+                    managed.record_failure(error)
                     failed.append(
                         Sentence("%(name)s could not be started: %(why)s", name=managed.service.name, why=error.message)
                     )
         if failed:
             raise CommandFailed(joined(failed), _RETRIED)
 
-    def _start_one(self, managed: Managed) -> None:
+    def _start_service(self, managed: ManagedService) -> None:
         with self._lock:  # once it may not run any more, nothing starts it
-            if not self._wanted(managed):
+            if not self._should_run(managed):
                 return
             if managed.service.run:
                 managed.program = Program(managed.service.run, managed.mark, captured=False)
-                managed.turned(True)
+                managed.set_running(True)
                 return
             starting = managed.program = Program(managed.commands()[0], managed.mark)
         try:
@@ -313,52 +315,52 @@ class FirmwareServices(Participant):
         finally:
             managed.program = None
         managed.problem = None
-        managed.turned(True)
-        managed.asked_at = managed.looked_at = boot_time_s()
+        managed.set_running(True)
+        managed.status_checked_at = managed.observed_at = boot_time_s()
 
-    def _stop(self, which: Sequence[Managed]) -> None:
+    def _stop(self, services: Sequence[ManagedService]) -> None:
         """Stop services, all at the same time.
 
         :raises CommandFailed: one could not be stopped; the others are.
         """
-        foreground = [managed for managed in which if managed.service.run and managed.program]
-        stopping: list[tuple[Managed, Program]] = []
+        foreground = [managed for managed in services if managed.service.run and managed.program]
+        stopping: list[tuple[ManagedService, Program]] = []
         failed: list[str] = []
 
-        def refused(managed: Managed, error: ClusterError) -> None:
-            managed.failed(error)
+        def refused(managed: ManagedService, error: ClusterError) -> None:
+            managed.record_failure(error)
             failed.append(
                 Sentence("%(name)s could not be stopped: %(why)s", name=managed.service.name, why=error.message)
             )
 
-        for managed in which:
-            if not managed.service.run and (managed.runs or managed.asked_at == UNKNOWN):
+        for managed in services:
+            if not managed.service.run and (managed.runs or managed.status_checked_at == UNKNOWN):
                 try:
                     stopping.append((managed, Program(managed.commands()[1], managed.mark)))
                 except CommandFailed as error:
                     refused(managed, error)
-        end([managed.program for managed in foreground if managed.program], END_S)
-        end_left_behind(*(managed.mark for managed in foreground))
+        terminate_all([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
+        kill_leftovers(*(managed.mark for managed in foreground))
         for managed in foreground:
             managed.program = None
             managed.problem = None
             managed.failures = 0
-            managed.turned(False)
+            managed.set_running(False)
         for managed, program in stopping:
             try:
                 program.succeed(managed.service.limit_s)
                 managed.problem = None
                 managed.failures = 0
-                managed.asked_at = boot_time_s()
-                managed.looked_at = managed.asked_at
-                managed.turned(False)
+                managed.status_checked_at = boot_time_s()
+                managed.observed_at = managed.status_checked_at
+                managed.set_running(False)
             except ClusterError as error:
                 refused(managed, error)
         if failed:
             raise CommandFailed(joined(failed), _RETRIED)
 
-    def _alarms(self, managed: Managed) -> list[Alarm]:
-        wanted = self._wanted(managed)
+    def _alarms(self, managed: ManagedService) -> list[Alarm]:
+        wanted = self._should_run(managed)
         name = managed.service.name
         problem = managed.problem
         if (stale := managed.stale) and managed.runs:

@@ -34,13 +34,13 @@ from .process import ServicesProcess
 from .worker_api import Configure, GetReport, ParticipantKey, Report, WorkerReport, WorkerSetup
 
 SET_UP_JOB = "services: set-up"
-LOOK_JOB = "services: look"
+POLL_JOB = "services: look"
 SET_UP_INTERVAL_S = 2.0
-LOOK_INTERVAL_S = 1.0
+POLL_INTERVAL_S = 1.0
 #: Replaces both periods while only a missing conntrackd could give them work, s.
 ABSENT_INTERVAL_S = 5.0
 #: A process that runs and does not answer for so long is started again, s: longer than any step takes.
-MAX_SILENT_S = 90.0
+HANG_TIMEOUT_S = 90.0
 #: The worker ticks twice a second. Its last tick counts for this long, s.
 MAX_TICK_AGE_S = 10.0
 
@@ -50,7 +50,7 @@ PlanFunction = Callable[[Settings], ParticipantPlan | None]
 class ServicesManager(WorkerManager[ServicesProcess]):
     """Configures the worker from the settings. It runs only if a participant has work."""
 
-    DORMANT_JOBS = (SET_UP_JOB, LOOK_JOB)
+    DORMANT_JOBS = (SET_UP_JOB, POLL_JOB)
 
     NOT_READY = logging.INFO, "Services and hooks are not ready yet"
 
@@ -100,21 +100,21 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         guests = self.guest_monitor
         return {
             SET_UP_JOB: (partial(self._period_s, SET_UP_INTERVAL_S), self.set_up),
-            LOOK_JOB: (partial(self._period_s, LOOK_INTERVAL_S), self.look),
-            **({"services: guests": (guests.every_s, guests.look)} if guests else {}),
+            POLL_JOB: (partial(self._period_s, POLL_INTERVAL_S), self.poll),
+            **({"services: guests": (guests.every_s, guests.poll)} if guests else {}),
         }
 
-    def needed(self) -> bool:
+    def is_needed(self) -> bool:
         """Return whether anything follows the role."""
         return self._client.follow
 
     def _period_s(self, period_s: float) -> float:
-        return period_s if self.needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
+        return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
 
     def _first_set_up(self) -> None:
-        self.set_up(tell_loop=False, within_s=START_TIMEOUT_S)
+        self.set_up(notify_heartbeat=False, within_s=START_TIMEOUT_S)
 
-    def set_up(self, tell_loop: bool = True, within_s: float | None = None) -> str:
+    def set_up(self, notify_heartbeat: bool = True, within_s: float | None = None) -> str:
         """Start the worker if it is needed and does not run, and configure it if anything has changed."""
         with ExitStack() as afterwards, self._setting_up():
             settings = self._cluster.settings()
@@ -131,7 +131,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             )
             changed = follow != self._client.follow
             self._client.follow = follow
-            if changed and tell_loop:
+            if changed and notify_heartbeat:
                 afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
             if settings is None or not plans:
                 afterwards.callback(self.update_alarms)  # the other job is dormant
@@ -162,7 +162,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._worker.send(Configure(setup=setup), within_s)
             self._applied_setup = setup
 
-    def look(self) -> str:
+    def poll(self) -> str:
         """Fetch the participants' reports, and update alarms and health."""
         if self._applied_setup is None:
             self.update_alarms()
@@ -172,7 +172,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._answered_at = boot_time_s()
         except ClusterError as error:
             self._problem = error
-            if boot_time_s() - self._answered_at > MAX_SILENT_S:
+            if boot_time_s() - self._answered_at > HANG_TIMEOUT_S:
                 with self._lock:
                     self._worker.stop()  # the next set-up starts it
             raise
@@ -184,10 +184,10 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def _report_health(self) -> None:
         """Let the decision core weigh the checks that may move the role."""
         report = self.report_of(worker_api.CHECKS)
-        found = {check["name"]: check["state"] for check in report["checks"]} if report else {}
+        states = {check["name"]: check["state"] for check in report["checks"]} if report else {}
         for number, name in enumerate(self._client.checks):
-            if name in found:
-                self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), found[name] == "bad")
+            if name in states:
+                self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), states[name] == "bad")
 
     def send(self, request: WorkerRequest[Reply]) -> Reply:
         """Send a request that a participant handles."""
@@ -196,7 +196,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     # -- status -------------------------------------------------------------------------------------------------
 
     def wake_condition(self) -> bool:
-        return self.needed()
+        return self.is_needed()
 
     def notice_leave(self) -> None:
         self.set_up()
@@ -245,19 +245,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def proofs(self) -> list[Proof]:
         if not self._needs_proof or self._cluster.role() != "passive":
             return []
-        shown = self._report
+        report = self._report
         problem = self._problem
         subject = Sentence("The process for services and hooks")
         if problem:
             return [Proof("services", subject, False, problem.message, boot_time_s())]
-        if shown["stage"] != Stage.PASSIVE or not self._worker.alive():
+        if report["stage"] != Stage.PASSIVE or not self._worker.alive():
             return [
                 Proof("services", subject, False, Sentence("The passive gateway's services have not reported yet."))
             ]
         text = Sentence("The passive gateway's services follow its role.")
         return [
-            Proof("services", subject, True, text, shown.get("ticked_at"), MAX_TICK_AGE_S),
-            *(Proof(**proof) for status in shown["participants"].values() for proof in status.get("proofs", ())),
+            Proof("services", subject, True, text, report.get("ticked_at"), MAX_TICK_AGE_S),
+            *(Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ())),
         ]
 
     def _stalled_alarms(self) -> Iterator[Alarm]:
@@ -296,8 +296,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             )
         if self.guest_monitor:
             yield from self.guest_monitor.alarms()
-        for shown in self._report["participants"].values():
-            for alarm in shown.get("alarms", ()):
+        for report in self._report["participants"].values():
+            for alarm in report.get("alarms", ()):
                 yield Alarm(alarm["key"], alarm["severity"], alarm["text"], alarm["remedy"])
 
 

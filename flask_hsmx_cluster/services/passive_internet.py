@@ -30,10 +30,10 @@ METRIC = "20000"
 PROTOCOL = "73"
 #: Periods, s: restoring route and rules; probing the target; probing it after a failure.
 _RECONCILE_INTERVAL_S = 10.0
-_LOOK_INTERVAL_S = 60.0
-_LOOK_AGAIN_S = 10.0
+_PROBE_INTERVAL_S = 60.0
+_PROBE_RETRY_INTERVAL_S = 10.0
 #: Timeout of the probe, s.
-_ANSWER_S = 5.0
+_PROBE_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ class PassiveInternetConfig:
     peer: Address
 
     @classmethod
-    def parsed(cls, setup: PassiveInternetSetup) -> PassiveInternetConfig:
+    def parse(cls, setup: PassiveInternetSetup) -> PassiveInternetConfig:
         """Validate the configuration from the agent.
 
         :raises ClusterError: a value is invalid.
@@ -109,18 +109,18 @@ class PassiveInternet(Participant):
         self._active: bool | None = None
         self._lock = threading.Lock()  # stop_now comes from another thread
         self._stopped = False
-        self._looking: threading.Thread | None = None
-        self._next_reconcile_s = self._next_look_s = 0.0
-        self._seen: PassiveInternetReport = {}
+        self._probe_thread: threading.Thread | None = None
+        self._next_reconcile_s = self._next_probe_s = 0.0
+        self._probe_result: PassiveInternetReport = {}
 
     def configure(self, data: Mapping[str, object]) -> None:
         setup: PassiveInternetSetup = read(PassiveInternetSetup, data)
-        wanted = PassiveInternetConfig.parsed(setup) if "target" in setup else None
+        wanted = PassiveInternetConfig.parse(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
             self._remove(self._setup.family[0])
         self._setup = wanted
-        self._seen = {}
-        self._next_reconcile_s = self._next_look_s = 0.0
+        self._probe_result = {}
+        self._next_reconcile_s = self._next_probe_s = 0.0
         if wanted is not None:
             wanted.marker.touch()
         elif setup:
@@ -143,7 +143,7 @@ class PassiveInternet(Participant):
         with self._lock:
             self._stopped = False
             self._active = False
-        self._next_look_s = 0.0
+        self._next_probe_s = 0.0
         self._reconcile()
 
     def stop_now(self) -> None:
@@ -159,13 +159,19 @@ class PassiveInternet(Participant):
         if now_s >= self._next_reconcile_s:
             self._next_reconcile_s = now_s + _RECONCILE_INTERVAL_S
             self._reconcile()
-        if not self._active and now_s >= self._next_look_s and (self._looking is None or not self._looking.is_alive()):
-            self._next_look_s = now_s + (
-                _LOOK_AGAIN_S if self._seen.get("state") == "unreachable" else _LOOK_INTERVAL_S
+        if (
+            not self._active
+            and now_s >= self._next_probe_s
+            and (self._probe_thread is None or not self._probe_thread.is_alive())
+        ):
+            self._next_probe_s = now_s + (
+                _PROBE_RETRY_INTERVAL_S if self._probe_result.get("state") == "unreachable" else _PROBE_INTERVAL_S
             )
             # On its own thread: name resolution and the probe must not delay a role change.
-            self._looking = threading.Thread(target=self._look, args=(self._setup,), name="outside", daemon=True)
-            self._looking.start()
+            self._probe_thread = threading.Thread(
+                target=self._probe_target, args=(self._setup,), name="outside", daemon=True
+            )
+            self._probe_thread.start()
 
     def status(self) -> PassiveInternetReport:
         if self._setup is None:
@@ -173,7 +179,7 @@ class PassiveInternet(Participant):
         host, port = self._setup.target
         if self._active is not False:
             return {"state": "lending", "host": host, "port": port}
-        return {"state": "unknown", "host": host, "port": port, **self._seen}
+        return {"state": "unknown", "host": host, "port": port, **self._probe_result}
 
     # -- route and packet rules -----------------------------------------------------------------------------------
 
@@ -212,22 +218,22 @@ class PassiveInternet(Participant):
 
     # -- the outside ------------------------------------------------------------------------------------------------
 
-    def _look(self, setup: PassiveInternetConfig) -> None:
+    def _probe_target(self, setup: PassiveInternetConfig) -> None:
         """See whether the target answers."""
         began = time.monotonic()
         try:
-            with socket.create_connection(setup.target, timeout=_ANSWER_S) as found:
-                reached = found.getpeername()[0]
+            with socket.create_connection(setup.target, timeout=_PROBE_TIMEOUT_S) as connection:
+                reached = connection.getpeername()[0]
             took_ms = round((time.monotonic() - began) * 1000, 1)
-            way = self._goes_through_peer(setup, reached)
-            seen: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": way}
+            through_peer = self._goes_through_peer(setup, reached)
+            result: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": through_peer}
         except ClusterError as error:
-            seen = {"state": "unreachable", "problem": error.message}
+            result = {"state": "unreachable", "problem": error.message}
         except OSError as error:
-            seen = {"state": "unreachable", "problem": cause_of(error)}
-        if seen["state"] != self._seen.get("state"):
-            log.info("The internet is %s (%s port %d)", seen["state"], *setup.target)
-        self._seen = seen
+            result = {"state": "unreachable", "problem": cause_of(error)}
+        if result["state"] != self._probe_result.get("state"):
+            log.info("The internet is %s (%s port %d)", result["state"], *setup.target)
+        self._probe_result = result
 
     @staticmethod
     def _goes_through_peer(setup: PassiveInternetConfig, address: str) -> bool:

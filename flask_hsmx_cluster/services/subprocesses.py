@@ -23,7 +23,7 @@ from ..settings.redaction import redacted_output
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
 #: Characters of a program's last line that are shown.
-MAX_SAID = 200
+MAX_LINE_LENGTH = 200
 #: Bytes that a program may print while its output is kept; it cannot write more than that.
 MAX_OUTPUT = 1024 * 1024
 #: Bytes at the end of the output in which secrets are looked for. A private key fits.
@@ -63,7 +63,7 @@ class Program:
         pass_fds: Collection[int] = (),
     ) -> None:
         self.argv = argv
-        self._said = ""
+        self._last_line = ""
         self._output: FileIO | None = None
         options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
@@ -124,11 +124,12 @@ class Program:
         code = self.wait(limit_s)
         if code:
             if code < 0:
-                how = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
+                cause = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
             else:
-                how = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
+                cause = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
             raise CommandFailed(
-                Sentence("%(text)s.", text=joined([how, self._said], ": ")), Sentence("Run it manually to see why.")
+                Sentence("%(text)s.", text=joined([cause, self._last_line], ": ")),
+                Sentence("Run it manually to see why."),
             )
 
     def _close(self) -> None:
@@ -139,10 +140,10 @@ class Program:
         if output is not None:
             with output:
                 output.seek(0)
-                text = _tail(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
+                text = _last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
             text = redacted_output(text, self.argv, os.environ).strip()  # before it is cut: alarms and events quote it
             line = text.splitlines()[-1] if text else ""
-            self._said = printable_only(line)[-MAX_SAID:].rstrip(".")
+            self._last_line = printable_only(line)[-MAX_LINE_LENGTH:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to it and all in its session, while it runs itself."""
@@ -151,7 +152,7 @@ class Program:
                 os.killpg(self._process.pid, number)
 
 
-def _tail(output: bytes) -> bytes:
+def _last_lines(output: bytes) -> bytes:
     """Return the last whole lines before any quoted row. Searching all output for secrets would delay heartbeats."""
     output = output.partition(b"\nDETAIL:")[0]
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
@@ -162,7 +163,7 @@ def _bounded_file() -> FileIO:
     return FileIO(file_io.memory_file("output", size=MAX_OUTPUT), "r+")
 
 
-def end(programs: Sequence[Program], limit_s: float) -> None:
+def terminate_all(programs: Sequence[Program], limit_s: float) -> None:
     """Send SIGTERM to all programs, and kill those that outlast the limit."""
     for program in programs:
         program.send(signal.SIGTERM)
@@ -172,11 +173,11 @@ def end(programs: Sequence[Program], limit_s: float) -> None:
             program.wait(deadline - boot_time_s())
 
 
-def end_left_behind(*marks: str) -> int:
+def kill_leftovers(*marks: str) -> int:
     """Kill every process that carries one of these marks, and return how many there were."""
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
-    for _look in range(2):  # during exec a process briefly shows no environment
+    for _pass in range(2):  # during exec a process briefly shows no environment
         for directory in Path("/proc").iterdir():
             with contextlib.suppress(OSError):
                 if directory.name.isdigit() and wanted & set((directory / "environ").read_bytes().split(b"\0")):

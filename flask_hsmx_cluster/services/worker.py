@@ -26,60 +26,64 @@ from .worker_api import Configure, GetReport, WorkerReport
 
 log = logging.getLogger(__name__)
 #: Without a set-up the agent may be silent this long, s.
-BOUND_S = 1.5
+WATCHDOG_TIMEOUT_S = 1.5
 #: Time for running steps when a passive agent stops, s; less than the agent waits.
-SETTLE_S = 1.0
+SHUTDOWN_TIMEOUT_S = 1.0
 #: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
-SAY_INTERVAL_S = 600.0
+REPORT_INTERVAL_S = 600.0
 
 
 class ServicesWorker:
     """Serves the agent until it goes."""
 
     def __init__(
-        self, prompt: AgentSocket, patient: AgentSocket, participants: Iterable[Participant], transition: Transition
+        self,
+        fast_socket: AgentSocket,
+        slow_socket: AgentSocket,
+        participants: Iterable[Participant],
+        transition: Transition,
     ) -> None:
         ordered = sorted(participants, key=lambda participant: participant.order)
-        self._prompt = prompt
-        self._patient = patient
-        self._situation = transition
-        self._orchestrator = Orchestrator(ordered, self._failed, self._reached)
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
+        self._transition = transition
+        self._orchestrator = Orchestrator(ordered, self._report_failure, self._report_stage)
         self._dispatcher = WorkerDispatcher(self, *ordered)
-        self._bound_s = BOUND_S
+        self._watchdog_timeout_s = WATCHDOG_TIMEOUT_S
         self._heard_at = boot_time_s()
-        self._said: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
-        self._bound_changed = threading.Event()
+        self._last_errors: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
+        self._timeout_changed = threading.Event()
         self._ending = threading.RLock()
 
     def run(self) -> None:
         """Serve both sockets until the agent closes the fast one. Call :meth:`end` afterwards."""
-        threading.Thread(target=self._serve_patient, name="slow socket", daemon=True).start()
-        threading.Thread(target=self._watch, name="watch", daemon=True).start()
+        threading.Thread(target=self._serve_slow_socket, name="slow socket", daemon=True).start()
+        threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
         turn = None
-        while (message := self._prompt.read()) is not None:
+        while (message := self._fast_socket.read()) is not None:
             # When the agent sent it counts, not when this process came to read it.
             self._heard_at = max(self._heard_at, message["at"])
-            if boot_time_s() - self._heard_at < self._bound_s:
+            if boot_time_s() - self._heard_at < self._watchdog_timeout_s:
                 request = SetStage(**message["arguments"])  # unchecked, because a failover waits for it
-                self._situation.reason = request.reason
-                self._situation.term = request.term
-                self._situation.released = request.released
+                self._transition.reason = request.reason
+                self._transition.term = request.term
+                self._transition.released = request.released
                 if request.turn != turn:  # each keep-alive repeats the turn
                     turn = request.turn
-                    self._situation.at = message["at"]
-                self._orchestrator.want(Stage(request.stage), request.turn)
+                    self._transition.at = message["at"]
+                self._orchestrator.request_stage(Stage(request.stage), request.turn)
 
-    def _watch(self) -> None:
+    def _run_watchdog(self) -> None:
         """Stop active-only services when the agent has been silent for too long."""
-        sure = False
+        confirmed = False
         while True:
             silent_s = boot_time_s() - self._heard_at
-            if silent_s < self._bound_s:
-                sure = False
-                self._bound_changed.wait(self._bound_s - silent_s + 0.001)
-                self._bound_changed.clear()
-            elif not sure or select.select([self._prompt], [], [], 0)[0]:
-                sure = True  # unless this process was late, and not the agent
+            if silent_s < self._watchdog_timeout_s:
+                confirmed = False
+                self._timeout_changed.wait(self._watchdog_timeout_s - silent_s + 0.001)
+                self._timeout_changed.clear()
+            elif not confirmed or select.select([self._fast_socket], [], [], 0)[0]:
+                confirmed = True  # unless this process was late, and not the agent
                 time.sleep(0.005)
             else:
                 if self._orchestrator.stop_now():
@@ -90,44 +94,46 @@ class ServicesWorker:
         """Stop active-only services and exit."""
         with self._ending:  # the threads of both sockets call this
             if not self._orchestrator.stop_now():
-                self._orchestrator.settle(SETTLE_S)  # orderly shutdown: the last step is still running
+                self._orchestrator.wait_until_idle(
+                    SHUTDOWN_TIMEOUT_S
+                )  # orderly shutdown: the last step is still running
             os._exit(0)
 
-    def _serve_patient(self) -> None:
-        self._dispatcher.serve(self._patient)
+    def _serve_slow_socket(self) -> None:
+        self._dispatcher.serve(self._slow_socket)
         self.end()
 
     @handles(Configure)
     def configure(self, request: Configure) -> None:
-        self._bound_s = request.setup["bound_s"]
-        self._bound_changed.set()
+        self._watchdog_timeout_s = request.setup["bound_s"]
+        self._timeout_changed.set()
         self._orchestrator.configure(request.setup["participants"])
 
     @handles(GetReport)
     def get_report(self) -> WorkerReport:
         return self._orchestrator.status()
 
-    def _failed(self, name: str, step: str, error: ClusterError) -> None:
-        said, at = self._said.get(name, ("", float("-inf")))
+    def _report_failure(self, name: str, step: str, error: ClusterError) -> None:
+        last_message, at = self._last_errors.get(name, ("", float("-inf")))
         now = boot_time_s()
-        if step == "tick" and (said == error.message or now - at < SAY_INTERVAL_S):
+        if step == "tick" and (last_message == error.message or now - at < REPORT_INTERVAL_S):
             return  # again, perhaps in other words
-        self._said[name] = error.message, now
-        self._tell(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
+        self._last_errors[name] = error.message, now
+        self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
-    def _reached(self, stage: Stage, turn: int) -> None:
-        self._tell(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
+    def _report_stage(self, stage: Stage, turn: int) -> None:
+        self._send_event(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
 
-    def _tell(self, event: StepFailedEvent | StageReachedEvent) -> None:
+    def _send_event(self, event: StepFailedEvent | StageReachedEvent) -> None:
         with contextlib.suppress(OSError):  # the agent has gone; the reading thread notices
-            self._prompt.write(event)
+            self._fast_socket.write(event)
 
 
 def main(participants: Iterable[Participant], transition: Transition) -> None:
-    process = ServicesWorker(*sockets_to_agent(), participants, transition)
+    worker = ServicesWorker(*sockets_to_agent(), participants, transition)
     # The agent stops this process with SIGTERM.
-    signal.signal(signal.SIGTERM, lambda *_: process.end())
+    signal.signal(signal.SIGTERM, lambda *_: worker.end())
     try:
-        process.run()
+        worker.run()
     finally:  # no active-only service may outlive this process
-        process.end()
+        worker.end()

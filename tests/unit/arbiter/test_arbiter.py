@@ -1,4 +1,4 @@
-"""The arbiter's client, its process and what the agent shows of it, whatever answers."""
+"""The etcd client, the arbiter worker and the arbiter's status, with valid and malformed replies."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
-from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
+from flask_hsmx_cluster.arbiter.manager import ALARM_DELAY_S, ArbiterManager
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
@@ -149,23 +149,23 @@ class Model:
                 return ok(HEADER)
 
     def _txn(self, question: dict[str, Any]) -> dict[str, Any]:
-        def holds(one: dict[str, Any]) -> bool:
-            if one["target"] == "CREATE":
+        def holds(etcd: dict[str, Any]) -> bool:
+            if etcd["target"] == "CREATE":
                 return self.owner is None
-            is_so = self.lease if one["target"] == "LEASE" else self.owner
-            return self.owner is not None and is_so == one[one["target"].lower()]
+            is_so = self.lease if etcd["target"] == "LEASE" else self.owner
+            return self.owner is not None and is_so == etcd[etcd["target"].lower()]
 
-        met = all(holds(one) for one in question["compare"])
+        met = all(holds(etcd) for etcd in question["compare"])
         (what,) = question["success" if met else "failure"]
-        found: dict[str, Any] = {"succeeded": True} if met else {}
+        result: dict[str, Any] = {"succeeded": True} if met else {}
         if "request_txn" in what:
-            return {**found, "responses": [{"response_txn": self._txn(what["request_txn"])}]}
+            return {**result, "responses": [{"response_txn": self._txn(what["request_txn"])}]}
         if "request_put" in what:
             self.owner = what["request_put"]["value"]
             self.lease = what["request_put"]["lease"]
-            return {**found, "responses": [{"response_put": HEADER}]}
+            return {**result, "responses": [{"response_put": HEADER}]}
         kvs = [{"value": self.owner, "lease": self.lease}] if self.owner is not None else []
-        return {**found, "responses": [{"response_range": {"kvs": kvs}}]}
+        return {**result, "responses": [{"response_range": {"kvs": kvs}}]}
 
 
 @pytest.fixture(scope="module")
@@ -185,15 +185,15 @@ def serve(authority: Authority) -> Iterator[Callable[..., Server]]:
         yield start
 
 
-def stated(authority: Authority, *ports: int, ca: Path | None = None, required: bool = False) -> ArbiterConfig:
+def make_config(authority: Authority, *ports: int, ca: Path | None = None, required: bool = False) -> ArbiterConfig:
     certificate, key = authority.certify("gateway")
     endpoints = tuple(f"https://127.0.0.1:{port}" for port in ports)
     return ArbiterConfig(endpoints, str(ca or authority.ca), str(certificate), str(key), required)
 
 
 @contextlib.contextmanager
-def client(found: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
-    etcd = Etcd(found, step_s)
+def client(result: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
+    etcd = Etcd(result, step_s)
     try:
         yield etcd
     finally:
@@ -203,23 +203,23 @@ def client(found: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
 # The client ------------------------------------------------------------------------------------------------
 
 
-def test_whoever_asks_first_holds_the_key_until_it_gives_it_back(authority: Authority, serve: Any) -> None:
+def test_first_owner_holds_the_key_until_it_releases_it(authority: Authority, serve: Any) -> None:
     model = Model()
-    found = stated(authority, serve(model).port)
-    with client(found) as one, client(found) as other:
-        assert one.hold("/k", "a", 6)
-        assert one.hold("/k", "a", 6)
+    result = make_config(authority, serve(model).port)
+    with client(result) as etcd, client(result) as other:
+        assert etcd.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 6)
         assert not other.hold("/k", "b", 6)
-        one.leave()
+        etcd.leave()
         assert other.hold("/k", "b", 6)
-        assert not one.hold("/k", "a", 6)
+        assert not etcd.hold("/k", "a", 6)
         assert model.ttl == "6"
 
 
 def test_an_agent_that_was_restarted_takes_its_own_key_over(authority: Authority, serve: Any) -> None:
     model = Model()
-    found = stated(authority, serve(model).port)
-    with client(found) as former, client(found) as present:
+    result = make_config(authority, serve(model).port)
+    with client(result) as former, client(result) as present:
         assert former.hold("/k", "a", 6)
         assert present.hold("/k", "a", 6)
         assert model.lease == "7001"
@@ -227,22 +227,26 @@ def test_an_agent_that_was_restarted_takes_its_own_key_over(authority: Authority
 
 def test_a_lease_that_has_ended_is_replaced(authority: Authority, serve: Any) -> None:
     model = Model()
-    with client(stated(authority, serve(model).port)) as one:
-        assert one.hold("/k", "a", 6)
+    with client(make_config(authority, serve(model).port)) as etcd:
+        assert etcd.hold("/k", "a", 6)
         model.leases.clear()
         model.owner = None
-        assert one.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 6)
 
 
 def test_a_lease_that_is_shorter_than_the_settings_want_now_is_replaced(authority: Authority, serve: Any) -> None:
     """An operator may lengthen the lease of the addresses while the two do not hear each other."""
     model = Model()
-    with client(stated(authority, serve(model).port)) as one, client(stated(authority, serve(model).port)) as other:
-        assert one.hold("/k", "a", 6)
-        assert one.hold("/k", "a", 17)
+    with (
+        client(make_config(authority, serve(model).port)) as etcd,
+        client(make_config(authority, serve(model).port)) as other,
+    ):
+        assert etcd.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 17)
         assert model.ttl == "17"
         assert model.lease == "7001"
-        assert one.hold("/k", "a", 17) and model.lease == "7001", "and is kept then"
+        assert etcd.hold("/k", "a", 17)
+        assert model.lease == "7001", "and is kept then"
         assert not other.hold("/k", "b", 17)
 
 
@@ -270,28 +274,28 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
 
 
 @pytest.mark.parametrize("case", HOSTILE)
-def test_what_is_no_answer_of_etcd_is_none(authority: Authority, serve: Any, case: str) -> None:
-    content, said = HOSTILE[case]
-    with client(stated(authority, serve(answers(content)).port), 0.3 if said == "timed out" else 5.0) as one:
-        with pytest.raises(NoAnswer, match=said):
-            one.look()
+def test_malformed_etcd_reply_raises_no_answer(authority: Authority, serve: Any, case: str) -> None:
+    content, expected = HOSTILE[case]
+    with client(make_config(authority, serve(answers(content)).port), 0.3 if expected == "timed out" else 5.0) as etcd:
+        with pytest.raises(NoAnswer, match=expected):
+            etcd.look()
         with pytest.raises(NoAnswer):
-            one.hold("/k", "a", 6)
+            etcd.hold("/k", "a", 6)
 
 
 @pytest.mark.parametrize("status", [200, 503])
 @pytest.mark.parametrize("inner", [{"grpc_code": 14, "http_code": 503}, {"code": 14}])
-def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
+def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
     server = serve(Model())
-    with client(stated(authority, server.port)) as one:
-        one.hold("/k", "a", 6)
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.hold("/k", "a", 6)
         server.answer = answers(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
         with pytest.raises(NoAnswer, match=r": no leader$"):
-            one.hold("/k", "a", 6)
+            etcd.hold("/k", "a", 6)
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "expected"),
     [
         ({"error": "no leader"}, ": no leader"),
         ({"code": 14, "message": "no leader"}, ": no leader"),
@@ -299,10 +303,12 @@ def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: i
         ({}, ""),
     ],
 )
-def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any, body: object, said: str) -> None:
+def test_error_message_of_each_etcd_version_is_reported(
+    authority: Authority, serve: Any, body: object, expected: str
+) -> None:
     server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
-    with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"status 503{said}$"):
-        one.look()
+    with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer, match=f"status 503{expected}$"):
+        etcd.look()
 
 
 @pytest.mark.parametrize(
@@ -318,12 +324,12 @@ def test_a_certificate_for_servers_only_is_named_as_the_cause(
 ) -> None:
     server = serve(answers(ok({"error": reason}).replace(b"200 OK", b"503 No")))
     server.context.load_cert_chain(*authority.certify("server", "127.0.0.1", usages=usages))
-    with client(stated(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
+    with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
         etcd.look()
     assert ("clientAuth" in raised.value.message) is named
 
 
-def told(path: str, **parts: Any) -> Answer:
+def messages(path: str, **parts: Any) -> Answer:
     """Answer as the model does, but on one path with other parts."""
     model = Model()
 
@@ -337,65 +343,65 @@ def told(path: str, **parts: Any) -> Answer:
 @pytest.mark.parametrize(
     "answer",
     [
-        told("/v3/lease/grant", TTL="5"),
-        told("/v3/lease/grant", TTL=6),
-        told("/v3/lease/grant", ID="-1"),
-        told("/v3/lease/grant", ID="9" * 40),
-        told("/v3/lease/grant", ID=None),
-        told("/v3/kv/txn", succeeded="true", responses=[]),
-        told("/v3/kv/txn", responses={}),
-        told("/v3/kv/txn", responses=[{"response_txn": []}]),
-        told("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
-        told("/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]),
+        messages("/v3/lease/grant", TTL="5"),
+        messages("/v3/lease/grant", TTL=6),
+        messages("/v3/lease/grant", ID="-1"),
+        messages("/v3/lease/grant", ID="9" * 40),
+        messages("/v3/lease/grant", ID=None),
+        messages("/v3/kv/txn", succeeded="true", responses=[]),
+        messages("/v3/kv/txn", responses={}),
+        messages("/v3/kv/txn", responses=[{"response_txn": []}]),
+        messages("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
+        messages("/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]),
     ],
 )
 def test_an_answer_with_wrong_parts_grants_nothing(authority: Authority, serve: Any, answer: Answer) -> None:
-    with client(stated(authority, serve(answer).port)) as one, pytest.raises(NoAnswer):
-        one.hold("/k", "a", 6)
+    with client(make_config(authority, serve(answer).port)) as etcd, pytest.raises(NoAnswer):
+        etcd.hold("/k", "a", 6)
 
 
 def test_an_answer_that_trickles_in_is_cut_off(authority: Authority, serve: Any) -> None:
     server = serve(answers(ok(HEADER)), step_s=0.05)
-    with client(stated(authority, server.port), 0.3) as one, pytest.raises(NoAnswer, match="timed out"):
-        one.look()
+    with client(make_config(authority, server.port), 0.3) as etcd, pytest.raises(NoAnswer, match="timed out"):
+        etcd.look()
 
 
-def test_one_that_accepts_and_says_nothing_is_given_up(authority: Authority) -> None:
+def test_silent_server_times_out(authority: Authority) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
-        client(stated(authority, silent.getsockname()[1]), 0.2) as one,
+        client(make_config(authority, silent.getsockname()[1]), 0.2) as etcd,
         pytest.raises(NoAnswer, match="timed out"),
     ):
-        one.look()
+        etcd.look()
 
 
-def test_one_without_tls_is_not_asked_anything(authority: Authority) -> None:
-    heard: list[bytes] = []
+def test_server_without_tls_gets_no_request(authority: Authority) -> None:
+    received: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as plain:
 
         def answer() -> None:
             connection, _ = plain.accept()
             with connection:
-                heard.append(connection.recv(3))
+                received.append(connection.recv(3))
                 connection.sendall(ok(HEADER))
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with client(stated(authority, plain.getsockname()[1])) as one, pytest.raises(NoAnswer, match="TLS"):
-            one.look()
+        with client(make_config(authority, plain.getsockname()[1])) as etcd, pytest.raises(NoAnswer, match="TLS"):
+            etcd.look()
         thread.join()
-    assert heard[0][:1] == b"\x16"  # a TLS handshake, no question
+    assert received[0][:1] == b"\x16"  # a TLS handshake, no question
 
 
-def test_after_an_answer_that_ends_the_connection_nothing_is_asked_without_tls(
+def test_reconnect_after_a_closed_connection_uses_tls(
     authority: Authority, serve: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Left to itself, ``http.client`` connects again in the clear, and whoever is there would be believed."""
     monkeypatch.setattr("http.client.HTTPConnection.connect", lambda _self: pytest.fail("it asks in the clear"))
     server = serve(answers(ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
-    with client(stated(authority, server.port)) as one:
-        one.look()
-        one.look()
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.look()
+        etcd.look()
     assert len(server.asked) == 2
 
 
@@ -403,42 +409,45 @@ def test_another_authority_another_address_or_no_certificate_is_refused(
     authority: Authority, serve: Any, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
-    for server, found in (
-        (serve(Model()), lambda port: stated(authority, port, ca=other.ca)),
-        (serve(Model(), address="127.0.0.9"), lambda port: stated(authority, port)),
+    for server, result in (
+        (serve(Model()), lambda port: make_config(authority, port, ca=other.ca)),
+        (serve(Model(), address="127.0.0.9"), lambda port: make_config(authority, port)),
     ):
-        with client(found(server.port)) as one, pytest.raises(NoAnswer, match="certificate was rejected"):
-            one.look()
+        with client(result(server.port)) as etcd, pytest.raises(NoAnswer, match="certificate was rejected"):
+            etcd.look()
         assert server.asked == []
     server = serve(Model())
-    with client(stated(other, server.port, ca=authority.ca)) as one, pytest.raises(NoAnswer):
-        one.look()
+    with client(make_config(other, server.port, ca=authority.ca)) as etcd, pytest.raises(NoAnswer):
+        etcd.look()
     assert server.asked == []
 
 
-def test_files_that_are_of_no_use_are_told(authority: Authority, tmp_path: Path) -> None:
+def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path: Path) -> None:
     (tmp_path / "broken.pem").write_text("no certificate")
     for path in (tmp_path / "missing.pem", tmp_path / "broken.pem"):
-        with client(stated(authority, 1, ca=path)) as one, pytest.raises(NoAnswer, match="certificates cannot be used"):
-            one.look()
+        with (
+            client(make_config(authority, 1, ca=path)) as etcd,
+            pytest.raises(NoAnswer, match="certificates cannot be used"),
+        ):
+            etcd.look()
 
 
 def test_the_next_member_is_asked_and_remembered(authority: Authority, serve: Any) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
     server = serve(Model())
-    with client(stated(authority, port, server.port)) as one:
-        one.look()
-        assert one.hold("/k", "a", 6)
-        assert one._first == 1
+    with client(make_config(authority, port, server.port)) as etcd:
+        etcd.look()
+        assert etcd.hold("/k", "a", 6)
+        assert etcd._first == 1
 
 
-def test_a_connection_that_was_closed_meanwhile_is_made_anew(authority: Authority, serve: Any) -> None:
+def test_closed_idle_connection_is_reopened(authority: Authority, serve: Any) -> None:
     server = serve(Model())
-    with client(stated(authority, server.port)) as one:
-        one.look()
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.look()
         server.hang_up()
-        one.look()
+        etcd.look()
         assert server.asked == ["/v3/kv/range"] * 2
 
 
@@ -446,38 +455,38 @@ def test_a_connection_that_was_closed_meanwhile_is_made_anew(authority: Authorit
 
 
 @pytest.fixture
-def hand(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, ArbiterManager, Model, Server]]:
+def arbiter_client(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, ArbiterManager, Model, Server]]:
     model = Model()
     server = serve(model)
-    hand = ArbiterClient(ArbiterProcess(), required=True)
-    side = ArbiterManager(stated(authority, server.port, required=True), hand)
-    side.set_up(20)
-    yield hand, side, model, server
-    hand.link.stop()
+    arbiter_client = ArbiterClient(ArbiterProcess(), required=True)
+    manager = ArbiterManager(make_config(authority, server.port, required=True), arbiter_client)
+    manager.set_up(20)
+    yield arbiter_client, manager, model, server
+    arbiter_client.link.stop()
 
 
-def hear(hand: ArbiterClient, count: int = 1) -> list[events.Event]:
-    found: list[events.Event] = []
+def receive_events(arbiter_client: ArbiterClient, count: int = 1) -> list[events.Event]:
+    result: list[events.Event] = []
 
     def enough() -> bool:
-        found.extend(hand.receive() or ())
-        return len(found) >= count
+        result.extend(arbiter_client.receive() or ())
+        return len(result) >= count
 
     assert within(20, enough)
-    return found
+    return result
 
 
-def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
-    arbiter, _side, model, _server = hand
+def test_verdict_carries_the_time_of_the_request(arbiter_client: Any) -> None:
+    arbiter, _manager, model, _server = arbiter_client
     timing = Timing()
     assert arbiter.use is ArbiterUse.REQUIRED
     assert arbiter.ask(1, "c1", "a", timing)
-    (first,) = hear(arbiter)
+    (first,) = receive_events(arbiter)
     assert (first.turn, first.word) == (1, ArbiterReply.GRANTED)
     assert model.ttl == "7"  # 4.25 s, whole, and 2 s
     model.owner = "Yg=="
     assert arbiter.ask(2, "c1", "a", timing)
-    (second,) = hear(arbiter)
+    (second,) = receive_events(arbiter)
     assert (second.turn, second.word) == (2, ArbiterReply.DENIED)
     assert first.at < second.at
     model.owner = "YQ=="
@@ -486,72 +495,72 @@ def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
     assert within(20, lambda: model.owner is None)
 
 
-def test_it_is_seen_whether_it_answers(hand: Any) -> None:
-    arbiter, side, _model, server = hand
+def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) -> None:
+    arbiter, manager, _model, server = arbiter_client
     assert within(20, lambda: arbiter.receive() == [] and arbiter.answers)
-    assert side.status({"arbiter": None}) == {
-        **side.status({"arbiter": None}),
+    assert manager.status({"arbiter": None}) == {
+        **manager.status({"arbiter": None}),
         "required": True,
         "answers": True,
         "text": "",
         "word": None,
     }
-    assert list(side.preflight()) == list(side.alarm_status()) == []
+    assert list(manager.preflight()) == list(manager.alarm_status()) == []
     server.answer = answers(ok([]))
     arbiter.ask(1, "c1", "a", Timing())
-    (answer,) = hear(arbiter)
+    (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.SILENT
     assert within(20, lambda: arbiter.receive() == [] and not arbiter.answers)
-    assert "not from etcd" in side.status({"arbiter": "silent"})["text"]
-    (finding,) = side.preflight()
+    assert "not from etcd" in manager.status({"arbiter": "silent"})["text"]
+    (finding,) = manager.preflight()
     assert not finding.blocking
-    assert list(side.alarm_status()) == []  # not at once
-    arbiter.since -= AWAY_ALARM_S
-    (alarm,) = side.alarm_status()
+    assert list(manager.alarm_status()) == []  # not at once
+    arbiter.since -= ALARM_DELAY_S
+    (alarm,) = manager.alarm_status()
     assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
-    assert alarm["since_s"] >= AWAY_ALARM_S
+    assert alarm["since_s"] >= ALARM_DELAY_S
 
 
-def test_to_leave_says_nothing_of_whether_it_answers(authority: Authority) -> None:
+def test_releasing_the_grant_does_not_change_reachability(authority: Authority) -> None:
     """Without a lease nothing is asked."""
-    told: list[dict[str, Any]] = []
-    line: Any = SimpleNamespace(write=told.append)
+    messages: list[dict[str, Any]] = []
+    line: Any = SimpleNamespace(write=messages.append)
     process = ArbiterWorker(line, line)
-    process._etcd = Etcd(stated(authority, 1))
-    process._try(process._probe)
+    process._etcd = Etcd(make_config(authority, 1))
+    process._report_reachability(process._probe_etcd)
     process.release_grant()
-    assert [one["answers"] for one in told] == [False]
+    assert [etcd["answers"] for etcd in messages] == [False]
 
 
-def test_a_process_that_has_ended_is_started_again(hand: Any) -> None:
-    arbiter, side, _model, _server = hand
+def test_dead_worker_is_restarted(arbiter_client: Any) -> None:
+    arbiter, manager, _model, _server = arbiter_client
     arbiter.link._process.kill()
     assert within(20, lambda: arbiter.receive() is None)
     assert arbiter.answers is None
     assert not arbiter.ask(1, "c1", "a", Timing())
-    side.set_up(20)
+    manager.set_up(20)
     assert arbiter.ask(2, "c1", "a", Timing())
-    (answer,) = hear(arbiter)
+    (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.GRANTED
 
 
-def test_certificates_of_no_use_are_told_at_once(authority: Authority, tmp_path: Path) -> None:
-    hand = ArbiterClient(ArbiterProcess())
-    side = ArbiterManager(stated(authority, 1, ca=tmp_path / "missing.pem"), hand)
+def test_unusable_certificates_are_reported_at_set_up(authority: Authority, tmp_path: Path) -> None:
+    arbiter_client = ArbiterClient(ArbiterProcess())
+    manager = ArbiterManager(make_config(authority, 1, ca=tmp_path / "missing.pem"), arbiter_client)
     try:
         with pytest.raises(ClusterError, match="certificates for the arbiter"):
-            side.set_up(20)
-        (finding,) = side.preflight()
+            manager.set_up(20)
+        (finding,) = manager.preflight()
         assert "HSMX_CLUSTER_ARBITER_CA" in finding.remedy
     finally:
-        hand.link.stop()
+        arbiter_client.link.stop()
 
 
 ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
 
 
 @pytest.mark.parametrize(
-    "said",
+    "expected",
     [
         {},
         {"event": 5},
@@ -565,29 +574,29 @@ ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
         {"event": "answer", "word": "granted", "at": 1.0},
     ],
 )
-def test_nonsense_from_its_process_is_its_end_and_not_the_agents(said: dict[str, Any]) -> None:
+def test_malformed_worker_message_ends_the_worker_but_not_the_agent(expected: dict[str, Any]) -> None:
     """What talks to strangers may be taken by them; the loop, which keeps the addresses, goes on."""
     link = ArbiterProcess()
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
     link._prompt = ours
-    hand = ArbiterClient(link, required=True)
+    arbiter_client = ArbiterClient(link, required=True)
     with ours, theirs:
         theirs.sendall(json.dumps(ANSWERED).encode() + b"\n")
-        assert hand.receive() == [events.ArbiterAnswered(1, ArbiterReply.GRANTED, 1.0)]
-        theirs.sendall(json.dumps(said).encode() + b"\n")
-        assert hand.receive() is None
+        assert arbiter_client.receive() == [events.ArbiterAnswered(1, ArbiterReply.GRANTED, 1.0)]
+        theirs.sendall(json.dumps(expected).encode() + b"\n")
+        assert arbiter_client.receive() is None
         assert not link.alive()
         assert link.fileno() is None
-        assert hand.answers is not True
+        assert arbiter_client.answers is not True
 
 
 def test_without_an_arbiter_nothing_is_asked() -> None:
-    hand = ArbiterClient(None)
-    assert hand.use is ArbiterUse.NONE
-    assert hand.fileno() is None
-    assert not hand.ask(1, "c", "a", Timing())
-    hand.leave()
+    arbiter_client = ArbiterClient(None)
+    assert arbiter_client.use is ArbiterUse.NONE
+    assert arbiter_client.fileno() is None
+    assert not arbiter_client.ask(1, "c", "a", Timing())
+    arbiter_client.leave()
 
 
 # What is shown ---------------------------------------------------------------------------------------------
@@ -603,23 +612,23 @@ def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
 
 @pytest.mark.parametrize("theirs", ArbiterUse)
 @pytest.mark.parametrize("ours", ArbiterUse)
-def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterUse) -> None:
+def test_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: ArbiterUse) -> None:
     showing = {alarm.key: alarm for alarm in alarms(runtime_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
     assert ("arbiter_differs" in showing) is (ours is not theirs)
 
 
 @pytest.mark.parametrize(
-    ("word", "said"),
+    ("word", "expected"),
     [
         (ArbiterReply.DENIED, "the arbiter lets gw-b serve"),
         (ArbiterReply.SILENT, "which is required, does not answer"),
         (None, "cannot tell"),
     ],
 )
-def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
+def test_waiting_gateway_reports_the_arbiters_verdict(word: ArbiterReply | None, expected: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase = Phase.WAITING
     core.arbiter.word = word
-    shown = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
-    assert said in shown["node"]["phase_text"]
-    assert shown["arbiter"] == (word.name.lower() if word else None)
+    status = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
+    assert expected in status["node"]["phase_text"]
+    assert status["arbiter"] == (word.name.lower() if word else None)

@@ -18,13 +18,13 @@ GOOD = {
 }
 
 
-def test_what_is_configured_reaches_the_agent() -> None:
-    found = Config.load({**GOOD, "HSMX_CLUSTER_ARBITER_REQUIRED": "true"}).arbiter
-    assert found is not None
-    assert found.endpoints == ("https://192.0.2.7:2379", "https://[2001:db8::7]:2379")
-    assert found.required
-    told = AgentConfig("/s", "/s/a", "1", arbiter=found.to_json())
-    assert ArbiterConfig.from_json(AgentConfig.from_json(told.to_json()).arbiter) == found
+def test_arbiter_config_reaches_the_agent() -> None:
+    result = Config.load({**GOOD, "HSMX_CLUSTER_ARBITER_REQUIRED": "true"}).arbiter
+    assert result is not None
+    assert result.endpoints == ("https://192.0.2.7:2379", "https://[2001:db8::7]:2379")
+    assert result.required
+    messages = AgentConfig("/s", "/s/a", "1", arbiter=result.to_json())
+    assert ArbiterConfig.from_json(AgentConfig.from_json(messages.to_json()).arbiter) == result
     assert Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1"}).arbiter is None
 
 
@@ -48,20 +48,20 @@ def test_what_is_configured_reaches_the_agent() -> None:
         ("HSMX_CLUSTER_ARBITER_REQUIRED", "perhaps"),
     ],
 )
-def test_what_cannot_work_is_refused_by_the_name_of_its_key(key: str, value: object) -> None:
+def test_invalid_arbiter_config_is_refused_with_the_key_name(key: str, value: object) -> None:
     with pytest.raises(ConfigError) as refused:
         Config.load({**GOOD, key: value})
     assert refused.value.message.startswith(f"{key} ")
 
 
 @pytest.mark.parametrize("name", ["CA", "CERTIFICATE", "KEY", "REQUIRED"])
-def test_what_has_no_effect_is_refused(name: str) -> None:
+def test_arbiter_setting_without_effect_is_refused(name: str) -> None:
     key = f"HSMX_CLUSTER_ARBITER_{name}"
     with pytest.raises(ConfigError, match=key):
         Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", key: "true" if key.endswith("REQUIRED") else "/etc/x.pem"})
 
 
-def test_an_agent_refuses_what_it_cannot_read() -> None:
+def test_malformed_arbiter_config_is_refused() -> None:
     for text in ("[", "[]", "{}", '{"endpoints": ["http://192.0.2.7:1"], "ca": "", "certificate": "", "key": ""}'):
         with pytest.raises(ConfigError):
             ArbiterConfig.from_json(text)

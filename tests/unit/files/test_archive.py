@@ -25,7 +25,7 @@ def gateway(tmp_path: Path) -> Iterator[Gateway]:
     """A passive gateway after its first pass."""
     gateway = Gateway(tmp_path)
     for name in ("page", *map(str, range(10))):
-        (gateway.there / name).write_text("old")
+        (gateway.active_root / name).write_text("old")
     gateway.pull()
     yield gateway
     gateway.become_active()
@@ -65,27 +65,27 @@ PEER_CHANGES: dict[str, Callable[[Path], object]] = {
 @pytest.mark.parametrize("peer_change", PEER_CHANGES)
 @pytest.mark.parametrize("local_change", LOCAL_CHANGES)
 def test_a_file_changed_while_passive_is_archived(gateway: Gateway, local_change: str, peer_change: str) -> None:
-    LOCAL_CHANGES[local_change](gateway.here / "page")
-    PEER_CHANGES[peer_change](gateway.there / "page")
+    LOCAL_CHANGES[local_change](gateway.passive_root / "page")
+    PEER_CHANGES[peer_change](gateway.active_root / "page")
     assert gateway.pull().aside
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
 def test_a_named_file_is_archived_too(gateway: Gateway) -> None:
-    write_unnoticed(gateway.here / "page")
+    write_unnoticed(gateway.passive_root / "page")
     gateway.pull("page")
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
 def test_replicas_are_not_archived(gateway: Gateway) -> None:
-    (gateway.there / "page").write_text("named")
+    (gateway.active_root / "page").write_text("named")
     gateway.pull("page")
-    (gateway.there / "page").chmod(0o750)
+    (gateway.active_root / "page").chmod(0o750)
     gateway.pull()
-    (gateway.there / "page").write_text("in a full pass")
-    (gateway.there / "0").unlink()
+    (gateway.active_root / "page").write_text("in a full pass")
+    (gateway.active_root / "0").unlink()
     assert not gateway.pull().aside
-    assert not (gateway.here / HOLDING).exists()
+    assert not (gateway.passive_root / HOLDING).exists()
 
 
 def test_files_that_matched_the_peers_digest_are_not_archived(gateway: Gateway) -> None:
@@ -94,21 +94,21 @@ def test_files_that_matched_the_peers_digest_are_not_archived(gateway: Gateway) 
     manifest = Manifest(gateway.tree)
     manifest.read()
     gateway.puller.confirm(NAME, manifest.stamps())
-    (gateway.there / "page").write_text("newer")
+    (gateway.active_root / "page").write_text("newer")
     assert not gateway.pull().aside
 
 
 @pytest.mark.usefixtures("two_disks")
 def test_a_link_that_a_directory_replaces_is_archived(gateway: Gateway) -> None:
-    (gateway.here / "uploads").symlink_to("/data/uploads")
-    (gateway.there / "uploads").mkdir()
+    (gateway.passive_root / "uploads").symlink_to("/data/uploads")
+    (gateway.active_root / "uploads").mkdir()
     assert os.readlink(Path(gateway.pull().aside, "uploads")) == "/data/uploads"
 
 
 def test_a_directory_that_a_file_replaces_is_archived(gateway: Gateway) -> None:
-    (gateway.here / "own" / "deeper").mkdir(parents=True)
-    (gateway.here / "own" / "deeper" / "file").write_text("own")
-    (gateway.there / "own").write_text("theirs")
+    (gateway.passive_root / "own" / "deeper").mkdir(parents=True)
+    (gateway.passive_root / "own" / "deeper" / "file").write_text("own")
+    (gateway.active_root / "own").write_text("theirs")
     assert Path(gateway.pull().aside, "own/deeper/file").read_text() == "own"
 
 
@@ -116,20 +116,20 @@ def test_a_directory_that_a_file_replaces_is_archived(gateway: Gateway) -> None:
 def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_does(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (gateway.here / "page").write_text("own")
+    (gateway.passive_root / "page").write_text("own")
     with monkeypatch.context() as full_disk:
-        full_disk.setattr(archive, "has_space", lambda _size, _free: False)
-        assert gateway.pull("page").aside == str(gateway.here / HOLDING)
-    assert [path.read_text() for path in (gateway.here / HOLDING).rglob("page")] == ["own"]
+        full_disk.setattr(archive, "has_space", lambda _size, _free_bytes: False)
+        assert gateway.pull("page").aside == str(gateway.passive_root / HOLDING)
+    assert [path.read_text() for path in (gateway.passive_root / HOLDING).rglob("page")] == ["own"]
     gateway.pull()
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
 def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> None:
     for number in range(MAX_ASIDES + 2):
-        (gateway.here / "page").write_text(f"own {number}")
+        (gateway.passive_root / "page").write_text(f"own {number}")
         gateway.pull("page")
-    (versions,) = gateway.asides()
+    (versions,) = gateway.archives()
     assert len(versions) == archive.MAX_VERSIONS
     assert {"own 0", f"own {MAX_ASIDES + 1}"} <= set(versions.values())
 
@@ -137,13 +137,13 @@ def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> No
 @pytest.mark.parametrize("kind", ["link", "file"])
 def test_an_archived_entry_is_no_parent_of_later_ones(gateway: Gateway, tmp_path: Path, kind: str) -> None:
     elsewhere = tmp_path / "elsewhere"
-    uploads = gateway.here / "uploads"
+    uploads = gateway.passive_root / "uploads"
     elsewhere.mkdir()
     if kind == "link":
         uploads.symlink_to(elsewhere)
     else:
         uploads.write_text("own")
-    (gateway.there / "uploads").mkdir()
+    (gateway.active_root / "uploads").mkdir()
     first = Path(gateway.pull().aside)
     (uploads / "photo").write_text("own photo")
     second = Path(gateway.pull().aside)

@@ -1,4 +1,4 @@
-"""Files that both gateways have: what is declared, what is never sent, what is believed of the other gateway."""
+"""File synchronisation: its configuration, the exclusions, and the checks of the peer's requests."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.files import config, dry_run, rsync, ssh
-from flask_hsmx_cluster.files.config import Files, Tree, is_inside, reportable_paths, way
+from flask_hsmx_cluster.files.config import Files, Tree, choose_transport, is_inside, reportable_paths
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
 from flask_hsmx_cluster.files.state_files import MAX_ASIDES, PeerKeys, StateFiles
-from flask_hsmx_cluster.files.status import Seen, tree_state
+from flask_hsmx_cluster.files.status import SyncState, tree_status
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 needs_rsync = pytest.mark.skipif(shutil.which("rsync") is None, reason="not installed: rsync")
@@ -57,7 +57,7 @@ def configured(*trees: dict[str, Any], **more: Any) -> Config:
         ([{"name": "a", "path": "/srv/a"}], {"HSMX_CLUSTER_RSYNC_PORT": 22}, "HSMX_CLUSTER_RSYNC_PORT is the same"),
     ],
 )
-def test_what_cannot_work_is_refused_and_the_key_is_named(
+def test_invalid_files_config_is_refused_with_the_key_name(
     trees: list[dict[str, Any]], more: dict[str, Any], why: str
 ) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_") as raised:
@@ -72,7 +72,7 @@ def test_no_link_leads_into_the_state_directory(tmp_path: Path) -> None:
         configured({"name": "a", "path": str(tmp_path / "portal")}, HSMX_CLUSTER_STATE_DIR=str(tmp_path / "state"))
 
 
-def test_what_is_declared_reaches_the_agent_as_it_is() -> None:
+def test_files_config_survives_a_json_round_trip() -> None:
     files = configured({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
     assert Files.from_json(files.to_json()) == files
     assert files.trees[0].exclude == ("*.tmp",)
@@ -83,17 +83,17 @@ def test_what_is_declared_reaches_the_agent_as_it_is() -> None:
 @pytest.mark.parametrize(
     "name", ["server.PEM", "License", "licence.txt", "backup", "x.bak", "id_rsa.pub", ".ssh", "a.tmp"]
 )
-def test_these_names_are_never_sent(name: str) -> None:
-    assert config.excluder(["*.tmp"]).fullmatch(os.fsencode(name))
+def test_private_and_excluded_names_are_never_sent(name: str) -> None:
+    assert config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name))
 
 
 def test_other_names_are_sent() -> None:
     for name in ("index.html", "licences.html", "pem", "keyboard.js", "backups.html", "a.tmpx", "x\nkey"):
-        assert not config.excluder(["*.tmp"]).fullmatch(os.fsencode(name)), name
+        assert not config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name)), name
 
 
 @needs_rsync
-def test_rsync_leaves_out_what_our_own_reading_does(tmp_path: Path) -> None:
+def test_rsync_and_the_scan_exclude_the_same_names(tmp_path: Path) -> None:
     names = ["Server.pem", "a.TMP", "b.html", "ab.x", "a+b.x", "q?", "#x", "; y", "! z", "- w", "(v)", "a.b"]
     names.append("a\nb.key")
     patterns = ("*.tmp", "a?.x", "(v)", "#x", "!*")
@@ -103,21 +103,21 @@ def test_rsync_leaves_out_what_our_own_reading_does(tmp_path: Path) -> None:
         (source / "sub" / name).write_text("x")
     (tmp_path / "rules").write_text(config.rsync_rules(patterns))
     subprocess.run(["rsync", "-r", f"--exclude-from={tmp_path}/rules", f"{source}/", f"{tmp_path}/copy/"], check=True)
-    leaves_out = config.excluder(patterns)
+    leaves_out = config.compile_exclusions(patterns)
     expected = {name for name in names if not leaves_out.fullmatch(os.fsencode(name))}
     assert {path.name for path in (tmp_path / "copy" / "sub").iterdir()} == expected
     assert {"b.html", "; y", "- w", "q?", "a.b", "a+b.x"} == expected
 
 
 @given(st.text(max_size=60))
-def test_a_path_that_is_believed_stays_in_its_tree(path: str) -> None:
+def test_accepted_path_stays_inside_its_tree(path: str) -> None:
     if is_inside(path):
         joined = os.path.normpath(f"/tree/{path}")
         assert joined == f"/tree/{path}"
         assert "\0" not in path
 
 
-def test_hostile_paths() -> None:
+def test_paths_outside_the_tree_are_rejected() -> None:
     for path in ("", "/etc/passwd", "..", "a/../../b", "a//b", "./a", "a/", "a\0b", "x" * 2000, "\udc80", None, 7):
         assert not is_inside(path), path
     assert is_inside("a name\nin two lines")
@@ -128,7 +128,7 @@ def test_hostile_paths() -> None:
     assert reportable_paths({b"%d" % number for number in range(201)}) is None
 
 
-def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
+def test_malformed_peer_requests_are_refused() -> None:
     good = {"key": f"{KEY} somebody", "host_key": "", "secret": "ab" * 24}
     assert ExchangeCredentials.from_json({"facts": good}).facts == {**good, "key": KEY}
     for bad in (
@@ -155,7 +155,7 @@ def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
             ExchangeDigests.from_json({"trees": digests})
 
 
-def test_who_may_log_in_and_what_for() -> None:
+def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
     command = ssh.serve_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
     line = ssh.authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
     assert line.startswith('restrict,from="192.0.2.1,192.0.2.2",command="/usr/bin/rsync --server --daemon ')
@@ -172,7 +172,7 @@ def test_who_may_log_in_and_what_for() -> None:
     assert "ControlPersist" not in ssh.remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), "the socket's path is too long"
 
 
-def test_what_the_daemon_gives_and_to_whom() -> None:
+def test_rsync_daemon_is_read_only_and_admits_only_the_peer() -> None:
     text = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x/a.rules"}, ["192.0.2.2"], "/x/lock", "/x/secrets")
     for line in (
         "read only = yes",
@@ -186,14 +186,16 @@ def test_what_the_daemon_gives_and_to_whom() -> None:
         assert line in text.splitlines()
     refused = next(line for line in text.splitlines() if line.startswith("refuse options"))
     assert {"copy-links", "copy-unsafe-links", "copy-dirlinks"} <= set(refused.split())
-    nobody = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
-    assert "hosts allow = none.invalid" in nobody
-    assert "secrets" not in nobody
+    closed = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
+    assert "hosts allow = none.invalid" in closed
+    assert "secrets" not in closed
 
 
-def test_a_pull_asks_for_nothing_dangerous() -> None:
+def test_pull_command_uses_only_safe_options() -> None:
     source = rsync.Source("2001:db8::1", shell="ssh -T")
-    argv = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", delete_most=5, backup_dir="/x/aside")
+    argv = rsync.pull(
+        "rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", max_deletions=5, backup_dir="/x/aside"
+    )
     assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"]
     assert "--fsync" in argv
     assert "--delay-updates" in argv
@@ -205,13 +207,15 @@ def test_a_pull_asks_for_nothing_dangerous() -> None:
     daemon = rsync.Source("192.0.2.1", password_file="/x/p")
     password = rsync.pull("rsync", daemon, Tree("a", "/srv/a"), "/x/rules", "/x/own")
     assert "--contimeout=3" in password
-    assert not [one for one in argv if "contimeout" in one], "rsync refuses it where it does not connect itself"
+    assert not [argument for argument in argv if "contimeout" in argument], (
+        "rsync refuses it where it does not connect itself"
+    )
     assert "--password-file=/x/p" in password
     assert password[-2] == "hsmx-cluster@192.0.2.1::a/"
 
 
 @pytest.mark.parametrize(
-    ("here", "there", "expected"),
+    ("first", "second", "expected"),
     [
         ("5.2.03", "5.2.03", "ssh"),
         ("5.2.02", "5.2.03", "rsync"),
@@ -223,11 +227,11 @@ def test_a_pull_asks_for_nothing_dangerous() -> None:
         ("5.2.03-rc1", "5.2.04", "ssh"),
     ],
 )
-def test_a_mixed_pair_uses_what_both_understand(here: str, there: str, expected: str) -> None:
-    assert way(here, there) == way(there, here) == expected
+def test_mixed_firmware_pair_uses_the_common_transport(first: str, second: str, expected: str) -> None:
+    assert choose_transport(first, second) == choose_transport(second, first) == expected
 
 
-def test_when_a_person_is_asked_before_files_are_deleted() -> None:
+def test_deletions_beyond_the_limits_need_approval() -> None:
     assert not dry_run.needs_approval(1, 1)
     assert not dry_run.needs_approval(20, 100)
     assert not dry_run.needs_approval(1000, 10_000)
@@ -236,14 +240,14 @@ def test_when_a_person_is_asked_before_files_are_deleted() -> None:
     assert dry_run.needs_approval(1001, 1_000_000)
     assert not dry_run.needs_approval(21, 100, allowed=21)
     assert dry_run.needs_approval(22, 100, allowed=21)
-    assert dry_run.needs_approval(11, 90, lately=10)
-    assert not dry_run.needs_approval(10, 90, lately=10)
-    assert dry_run.needs_approval(1, 9, lately=10)
-    assert not dry_run.needs_approval(1, 9, lately=9)
-    assert dry_run.needs_approval(2, 8, lately=1)
-    assert not dry_run.needs_approval(0, 7, lately=3, asked=True)
-    assert dry_run.needs_approval(2, 1000, asked=True)
-    assert not dry_run.needs_approval(1, 1000, asked=True)
+    assert dry_run.needs_approval(11, 90, recent_deletions=10)
+    assert not dry_run.needs_approval(10, 90, recent_deletions=10)
+    assert dry_run.needs_approval(1, 9, recent_deletions=10)
+    assert not dry_run.needs_approval(1, 9, recent_deletions=9)
+    assert dry_run.needs_approval(2, 8, recent_deletions=1)
+    assert not dry_run.needs_approval(0, 7, recent_deletions=3, is_pending=True)
+    assert dry_run.needs_approval(2, 1000, is_pending=True)
+    assert not dry_run.needs_approval(1, 1000, is_pending=True)
 
 
 def test_a_dry_run_and_progress_are_read() -> None:
@@ -267,31 +271,31 @@ def test_a_dry_run_and_progress_are_read() -> None:
     assert not dry_run.has_space(10**9, 10**9)
 
 
-def test_a_manifest_knows_contents_and_nothing_else(tmp_path: Path) -> None:
-    here = tmp_path / "here"
-    there = tmp_path / "there"
-    for root in (here, there):
+def test_manifest_digest_depends_only_on_names_and_contents(tmp_path: Path) -> None:
+    first = tmp_path / "here"
+    second = tmp_path / "there"
+    for root in (first, second):
         (root / "sub").mkdir(parents=True)
         (root / "sub" / "a\nb").write_text("1")
         (root / "c").write_text("2")
-    (here / "x.pem").write_text("ours")
-    (here / "link").symlink_to("/etc/passwd")
-    os.mkfifo(here / "pipe")
-    (here / "c").chmod(0o755)
-    one = Manifest(Tree("a", str(here)))
-    other = Manifest(Tree("a", str(there)))
-    one.read()
-    other.read()
-    assert one.summary().digest == other.summary().digest
-    assert one.summary().left_out == 2
-    assert one.summary().files == 2
-    assert one.directories == {b"", b"sub"}
-    (here / "c").write_text("3")
-    assert one.update({b"c", b"sub/a\nb", b"gone"}) == {b"c"}
-    assert one.summary().digest != other.summary().digest
-    (here / "c").unlink()
-    assert one.update({b"c"}) == {b"c"}
-    assert not one.has(b"c")
+    (first / "x.pem").write_text("ours")
+    (first / "link").symlink_to("/etc/passwd")
+    os.mkfifo(first / "pipe")
+    (first / "c").chmod(0o755)
+    first_manifest = Manifest(Tree("a", str(first)))
+    second_manifest = Manifest(Tree("a", str(second)))
+    first_manifest.read()
+    second_manifest.read()
+    assert first_manifest.summary().digest == second_manifest.summary().digest
+    assert first_manifest.summary().left_out == 2
+    assert first_manifest.summary().files == 2
+    assert first_manifest.directories == {b"", b"sub"}
+    (first / "c").write_text("3")
+    assert first_manifest.update({b"c", b"sub/a\nb", b"gone"}) == {b"c"}
+    assert first_manifest.summary().digest != second_manifest.summary().digest
+    (first / "c").unlink()
+    assert first_manifest.update({b"c"}) == {b"c"}
+    assert not first_manifest.has(b"c")
 
 
 def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) -> None:
@@ -307,7 +311,7 @@ def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) ->
     assert manifest.summary() != before
 
 
-def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
+def test_inotify_reports_changed_paths(tmp_path: Path) -> None:
     watch = Inotify(os.fsencode(tmp_path), lambda name: name.startswith(b".hsmx"))
     try:
         watch.add(b"")
@@ -315,10 +319,10 @@ def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
         assert watch.take() == Changes()
         (tmp_path / "new").write_text("x")
         (tmp_path / "new").rename(tmp_path / "final\n")
-        found = watch.take()
-        assert found.touched == {b"new", b"final\n"}
-        assert found.created == {b"new"}
-        assert not found.whole
+        changes = watch.take()
+        assert changes.touched == {b"new", b"final\n"}
+        assert changes.created == {b"new"}
+        assert not changes.whole
         (tmp_path / "sub").mkdir()
         assert watch.take().whole
         watch.add(b"sub")
@@ -330,30 +334,30 @@ def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="not installed: openssh-client")
-def test_places_write_for_nobody_else_and_forget(tmp_path: Path) -> None:
-    places = StateFiles(str(tmp_path))
+def test_state_files_are_private_and_deleted_on_leaving(tmp_path: Path) -> None:
+    state_files = StateFiles(str(tmp_path))
     tree = Tree("portal", "/srv/portal")
-    key, secret = places.make_keys()
-    assert places.make_keys() == (key, secret)
+    key, secret = state_files.make_keys()
+    assert state_files.make_keys() == (key, secret)
     assert ssh.public_key(key) == key
-    places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
+    state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
     login = tmp_path / ".ssh" / "authorized_keys"
     assert KEY in login.read_text()
-    for path in (login, *(path for path in places.directory.iterdir() if path.suffix != ".pub")):
+    for path in (login, *(path for path in state_files.directory.iterdir() if path.suffix != ".pub")):
         assert path.stat().st_mode & 0o077 == 0, path
-    places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
+    state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
     assert login.read_text() == "", "over the daemon nobody logs in"
-    places.new_backup("portal").mkdir()
-    places.forget()
+    state_files.new_backup("portal").mkdir()
+    state_files.forget()
     assert not login.exists()
-    assert not places.key.exists()
-    assert (places.directory / "aside").is_dir()
+    assert not state_files.key.exists()
+    assert (state_files.directory / "aside").is_dir()
 
 
-def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
+def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    places = StateFiles(str(tmp_path))
+    state_files = StateFiles(str(tmp_path))
     kept = []
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
@@ -361,15 +365,15 @@ def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
     for number in range(MAX_ASIDES + 3):
         seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
-        kept.append(places.new_backup("portal"))
+        kept.append(state_files.new_backup("portal"))
         kept[-1].mkdir()
-        places.prune_backups("portal")
+        state_files.prune_backups("portal")
     assert [path for path in kept if path.exists()] == kept[3:]
     assert foreign.exists()
 
 
 def test_only_equal_digests_count_as_synchronised() -> None:
-    seen = Seen(
+    sync_state = SyncState(
         shown={
             "trees": {
                 "a": {"digest": "d", "files": 1, "size": 1, "left_out": 0, "unreadable": (), "unreadable_count": 0}
@@ -378,36 +382,36 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     )
 
     def state() -> str:
-        return str(tree_state("a", "/srv/a", "passive", seen, 10.0)["state"])
+        return str(tree_status("a", "/srv/a", "passive", sync_state, 10.0)["state"])
 
     assert state() == "waiting"
-    seen.there = {"a": "d"}
+    sync_state.peer_digests = {"a": "d"}
     assert state() == "behind", "nobody has compared them yet"
-    seen.compared({"a": True}, 1.0, "today")
+    sync_state.record_comparison({"a": True}, 1.0, "today")
     assert state() == "synchronised"
-    seen.changed(["a"])
+    sync_state.record_change(["a"])
     assert state() == "behind"
-    seen.compared({"a": False}, 2.0, "today")
+    sync_state.record_comparison({"a": False}, 2.0, "today")
     assert state() == "behind"
-    assert seen.unlike_since("a") == 2.0
-    seen.shown["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
+    assert sync_state.differs_since("a") == 2.0
+    sync_state.report["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
     assert state() == "failed", "what stands in the way is said"
-    seen.shown["progress"] = {"tree": "a", "of_files": 0}
+    sync_state.report["progress"] = {"tree": "a", "of_files": 0}
     assert state() == "failed", "also during a retry"
-    del seen.shown["progress"]
-    seen.compared({"a": True}, 3.0, "today")
+    del sync_state.report["progress"]
+    sync_state.record_comparison({"a": True}, 3.0, "today")
     assert state() == "synchronised"
-    seen.compared({"a": False}, 4.0, "today")
+    sync_state.record_comparison({"a": False}, 4.0, "today")
     asks = {"asks": 7, "of": 9, "examples": ("x",), "error": "", "remedy": "", "aside": "", "at": 0}
-    seen.shown["results"] = {"a": asks}
+    sync_state.report["results"] = {"a": asks}
     assert state() == "asks"
-    seen.questions = ExchangeDigests.from_json({"trees": {}, "questions": {"a": 7}}).questions
-    active = tree_state("a", "/srv/a", "active", seen, 10.0)
+    sync_state.questions = ExchangeDigests.from_json({"trees": {}, "questions": {"a": 7}}).questions
+    active = tree_status("a", "/srv/a", "active", sync_state, 10.0)
     assert (active["state"], active["asks"], active["examples"]) == ("asks_there", 7, [])
-    seen.questions = ExchangeDigests.from_json({"trees": {}}).questions
-    assert tree_state("a", "/srv/a", "active", seen, 10.0)["state"] == "behind"
+    sync_state.questions = ExchangeDigests.from_json({"trees": {}}).questions
+    assert tree_status("a", "/srv/a", "active", sync_state, 10.0)["state"] == "behind"
     for wrong in ({"a": "7"}, {"a": 0}, {1: 1}, [1]):
         with pytest.raises(RequestRefused):
             ExchangeDigests.from_json({"trees": {}, "questions": wrong})
-    seen.there = {"b": "d"}
+    sync_state.peer_digests = {"b": "d"}
     assert state() == "undeclared"

@@ -1,4 +1,4 @@
-"""Trees that nobody expects and requests that nobody should make, with the real rsync and the real configuration."""
+"""Unusual trees and forbidden requests, with the real rsync and the real configuration."""
 
 from __future__ import annotations
 
@@ -28,20 +28,23 @@ class Pair:
     """An active gateway's tree and a passive one's; between them a shell that runs the forced command and no other."""
 
     def __init__(self, directory: Path, file_mb: int = 1024) -> None:
-        self.here = directory / "passive"
-        self.there = directory / "active"
-        for one in (self.here, self.there, directory / "state", directory / "own"):
-            one.mkdir()
-        self.trees = Tree("portal", str(self.there), file_mb=file_mb), Tree("portal", str(self.here), file_mb=file_mb)
-        self._places = StateFiles(str(directory / "state"))
-        self._own_places = StateFiles(str(directory / "own"))
-        for tree, places in zip(self.trees, (self._places, self._own_places), strict=True):
-            places.make_keys()
-            places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("127.0.0.1",)), 22, True, RSYNC)
-        configuration = self._places.serve_configuration(False)
+        self.passive_root = directory / "passive"
+        self.active_root = directory / "active"
+        for entry in (self.passive_root, self.active_root, directory / "state", directory / "own"):
+            entry.mkdir()
+        self.trees = (
+            Tree("portal", str(self.active_root), file_mb=file_mb),
+            Tree("portal", str(self.passive_root), file_mb=file_mb),
+        )
+        self._active_state = StateFiles(str(directory / "state"))
+        self._passive_state = StateFiles(str(directory / "own"))
+        for tree, state_files in zip(self.trees, (self._active_state, self._passive_state), strict=True):
+            state_files.make_keys()
+            state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("127.0.0.1",)), 22, True, RSYNC)
+        configuration = self._active_state.serve_configuration(False)
         if os.geteuid() == 0:  # as root rsync would serve as nobody, who may not read the test's directory
             configuration = directory / "ssh.conf"
-            text = self._places.serve_configuration(False).read_text()
+            text = self._active_state.serve_configuration(False).read_text()
             configuration.write_text(f"uid = 0\ngid = 0\n{text}")
         self.shell = directory / "shell"
         self.shell.write_text(
@@ -50,36 +53,36 @@ class Pair:
         )
         self.shell.chmod(0o700)
         self._ended: queue.SimpleQueue[str] = queue.SimpleQueue()
-        self.puller = Puller(RSYNC, self._own_places, lambda _: self.manifest(1).summary().files, self._ended.put)
+        self.puller = Puller(RSYNC, self._passive_state, lambda _: self.manifest(1).summary().files, self._ended.put)
         self.puller.configure(self.trees[1:], passive=True)
         threading.Thread(target=self.puller.run, daemon=True).start()
 
-    def manifest(self, which: int) -> Manifest:
+    def manifest(self, index: int) -> Manifest:
         """Return what is known of the active gateway's tree (0) or the passive one's (1)."""
-        found = Manifest(self.trees[which])
-        found.read()
-        return found
+        manifest = Manifest(self.trees[index])
+        manifest.read()
+        return manifest
 
     def pull(self, paths: list[str] | None = None) -> PullResult:
         """Let both gateways look at their trees, and the passive one pull; return how that went."""
-        for which, places in enumerate((self._places, self._own_places)):
-            places.leave_out(self.trees[which], self.manifest(which).left_out)
-        self.puller.want([Source("localhost", shell=str(self.shell))], {"portal": paths})
+        for index, state_files in enumerate((self._active_state, self._passive_state)):
+            state_files.exclude_paths(self.trees[index], self.manifest(index).left_out)
+        self.puller.queue_passes([Source("localhost", shell=str(self.shell))], {"portal": paths})
         self._ended.get(timeout=300)
         result = self.puller.results["portal"]
         assert not result.error
         return result
 
-    def steal(self, path: str, *options: str) -> set[str]:
+    def request_directly(self, path: str, *options: str) -> set[str]:
         """Ask the active gateway for something as a hostile one would; return the names of what has come."""
-        loot = self.here.parent / "loot"
-        shutil.rmtree(loot, ignore_errors=True)
-        argv = [RSYNC, f"--rsh={self.shell}", "-r", *options, f"localhost::portal/{path}", f"{loot}/"]
+        target = self.passive_root.parent / "loot"
+        shutil.rmtree(target, ignore_errors=True)
+        argv = [RSYNC, f"--rsh={self.shell}", "-r", *options, f"localhost::portal/{path}", f"{target}/"]
         subprocess.run(argv, capture_output=True, timeout=300)
-        return {one.name for one in loot.rglob("*") if one.is_file()}
+        return {entry.name for entry in target.rglob("*") if entry.is_file()}
 
     @property
-    def alike(self) -> bool:
+    def in_sync(self) -> bool:
         return self.manifest(0).summary().digest == self.manifest(1).summary().digest
 
 
@@ -88,125 +91,125 @@ def pair(tmp_path: Path) -> Pair:
     return Pair(tmp_path)
 
 
-def test_no_link_leads_to_what_is_never_sent(pair: Pair) -> None:
-    (pair.there / "ssl").mkdir()
-    (pair.there / "ssl" / "secret").write_text("x")
-    (pair.there / "page").write_text("x")
+def test_excluded_files_cannot_be_fetched_through_a_link(pair: Pair) -> None:
+    (pair.active_root / "ssl").mkdir()
+    (pair.active_root / "ssl" / "secret").write_text("x")
+    (pair.active_root / "page").write_text("x")
     for name in ("pub", "a\\b[*", "new\nline"):
-        (pair.there / name).symlink_to("ssl")
+        (pair.active_root / name).symlink_to("ssl")
     assert pair.pull().files == 1
     for name in ("pub", "a\\b[*", "new\nline", "ssl"):
         for path in (f"{name}/", f"{name}/secret"):
-            assert pair.steal(path) == set(), path
-            paths = pair.here.parent / "paths"
+            assert pair.request_directly(path) == set(), path
+            paths = pair.passive_root.parent / "paths"
             paths.write_text(f"{path}\0")
-            assert pair.steal("", "--from0", f"--files-from={paths}") == set(), path
-    assert pair.steal("") == {"page"}
+            assert pair.request_directly("", "--from0", f"--files-from={paths}") == set(), path
+    assert pair.request_directly("") == {"page"}
 
 
-def test_nothing_is_sent_of_a_tree_that_was_not_looked_at(pair: Pair) -> None:
-    (pair.there / "page").write_text("x")
-    assert pair.steal("") == set()
+def test_tree_is_not_served_before_its_first_scan(pair: Pair) -> None:
+    (pair.active_root / "page").write_text("x")
+    assert pair.request_directly("") == set()
     pair.pull()
-    assert pair.steal("") == {"page"}
+    assert pair.request_directly("") == {"page"}
 
 
-def test_a_file_in_whose_place_comes_what_is_not_copied_goes(tmp_path: Path) -> None:
+def test_copy_is_deleted_when_its_original_becomes_a_link_pipe_or_too_large(tmp_path: Path) -> None:
     pair = Pair(tmp_path, file_mb=1)
     for name in ("link", "pipe", "large", *map(str, range(20))):
-        (pair.there / name).write_text("x")
+        (pair.active_root / name).write_text("x")
     pair.pull()
-    assert pair.alike
-    (pair.there / "link").unlink()
-    (pair.there / "link").symlink_to("large")
-    (pair.there / "pipe").unlink()
-    os.mkfifo(pair.there / "pipe")
-    with (pair.there / "large").open("r+") as file:
+    assert pair.in_sync
+    (pair.active_root / "link").unlink()
+    (pair.active_root / "link").symlink_to("large")
+    (pair.active_root / "pipe").unlink()
+    os.mkfifo(pair.active_root / "pipe")
+    with (pair.active_root / "large").open("r+") as file:
         file.truncate(2 * 1024 * 1024)
     assert pair.pull().deleted == 3
-    assert pair.alike
-    assert not (pair.here / "link").exists()
-    assert not (pair.here / "large").exists()
+    assert pair.in_sync
+    assert not (pair.passive_root / "link").exists()
+    assert not (pair.passive_root / "large").exists()
 
 
-def test_the_links_of_the_gateway_that_has_become_passive_stay_unless_a_file_comes_in_their_place(pair: Pair) -> None:
+def test_links_on_the_passive_gateway_stay_unless_a_file_replaces_them(pair: Pair) -> None:
     for name in ("one", "two", *map(str, range(9))):
-        (pair.there / name).write_text("x")
+        (pair.active_root / name).write_text("x")
     for name in ("a\\b[*", "new\nline", "current", " two "):
-        (pair.here / name).symlink_to("one")
-    (pair.here / "sub").mkdir()
-    (pair.here / "sub" / "deeper").symlink_to("../one")
+        (pair.passive_root / name).symlink_to("one")
+    (pair.passive_root / "sub").mkdir()
+    (pair.passive_root / "sub" / "deeper").symlink_to("../one")
     pair.pull()
-    assert pair.alike
-    assert len([one for one in pair.here.rglob("*") if one.is_symlink()]) == 5
-    (pair.there / "current").write_text("a file")
+    assert pair.in_sync
+    assert len([entry for entry in pair.passive_root.rglob("*") if entry.is_symlink()]) == 5
+    (pair.active_root / "current").write_text("a file")
     pair.pull()
-    assert pair.alike
-    assert (pair.here / "current").read_text() == "a file"
-    assert not (pair.here / "current").is_symlink()
+    assert pair.in_sync
+    assert (pair.passive_root / "current").read_text() == "a file"
+    assert not (pair.passive_root / "current").is_symlink()
 
 
-def test_a_directory_that_holds_only_what_is_a_gateways_own_makes_no_difference(pair: Pair) -> None:
+def test_directory_with_only_excluded_files_does_not_change_the_digest(pair: Pair) -> None:
     for name in ("theme", "other"):
-        (pair.there / name).mkdir()
-        (pair.there / name / "style.css").write_text("x")
+        (pair.active_root / name).mkdir()
+        (pair.active_root / name / "style.css").write_text("x")
     pair.pull()
-    (pair.here / "theme" / "LICENSE").write_text("ours")
-    shutil.rmtree(pair.there / "theme")
+    (pair.passive_root / "theme" / "LICENSE").write_text("ours")
+    shutil.rmtree(pair.active_root / "theme")
     pair.pull()
-    assert (pair.here / "theme" / "LICENSE").read_text() == "ours"
-    assert pair.alike
+    assert (pair.passive_root / "theme" / "LICENSE").read_text() == "ours"
+    assert pair.in_sync
 
 
-def test_what_is_said_to_have_changed_is_copied_though_length_and_second_are_the_same(pair: Pair) -> None:
-    for directory, text in ((pair.there, "new"), (pair.here, "old")):
+def test_reported_file_is_copied_despite_equal_size_and_mtime(pair: Pair) -> None:
+    for directory, text in ((pair.active_root, "new"), (pair.passive_root, "old")):
         (directory / "page").write_text(text)
         os.utime(directory / "page", (10**9, 10**9))
     pair.pull()
     pair.pull(["page"])
-    assert (pair.here / "page").read_text() == "new"
+    assert (pair.passive_root / "page").read_text() == "new"
 
 
-def test_directories_are_no_files_to_the_deletion_limit(pair: Pair) -> None:
+def test_directories_do_not_count_towards_the_deletion_limit(pair: Pair) -> None:
     for name in range(10):
-        (pair.there / f"file{name}").write_text("x")
-        (pair.there / "empty" / str(name)).mkdir(parents=True)
+        (pair.active_root / f"file{name}").write_text("x")
+        (pair.active_root / "empty" / str(name)).mkdir(parents=True)
     pair.pull()
-    shutil.rmtree(pair.there / "empty")
-    (pair.there / "file0").unlink()
+    shutil.rmtree(pair.active_root / "empty")
+    (pair.active_root / "file0").unlink()
     result = pair.pull()
     assert not result.asks
-    assert not (pair.here / "empty").exists()
-    assert not (pair.here / "file0").exists()
-    shutil.rmtree(pair.there)
-    pair.there.mkdir()
-    (pair.here / "own").mkdir()
+    assert not (pair.passive_root / "empty").exists()
+    assert not (pair.passive_root / "file0").exists()
+    shutil.rmtree(pair.active_root)
+    pair.active_root.mkdir()
+    (pair.passive_root / "own").mkdir()
     result = pair.pull()
     assert (result.asks, result.of) == (9, 9)
-    assert (pair.here / "file9").exists()
+    assert (pair.passive_root / "file9").exists()
 
 
-def test_half_a_file_that_nobody_sends_any_more_does_not_lie_about(pair: Pair) -> None:
-    (pair.there / "sub").mkdir()
-    (pair.there / "sub" / "page").write_text("x")
+def test_abandoned_partial_file_is_removed(pair: Pair) -> None:
+    (pair.active_root / "sub").mkdir()
+    (pair.active_root / "sub" / "page").write_text("x")
     pair.pull()
-    waiting = pair.here / "sub" / ".hsmx-staging"
+    waiting = pair.passive_root / "sub" / ".hsmx-staging"
     waiting.mkdir()
     (waiting / "upload").write_text("half")
     pair.pull()
     assert not waiting.exists()
-    assert (pair.here / "sub" / "page").exists()
+    assert (pair.passive_root / "sub" / "page").exists()
 
 
-def test_however_much_is_said_to_have_changed_what_is_remembered_is_bounded() -> None:
-    paths = [str(one) for one in range(MAX_PATHS)]
+def test_queued_paths_are_bounded() -> None:
+    paths = [str(entry) for entry in range(MAX_PATHS)]
     assert merge_paths(set(), paths) == set(paths) == merge_paths({"0"}, paths)
     assert merge_paths({"other"}, paths) is None
     assert merge_paths(None, ["a"]) is None
     assert merge_paths({"a"}, None) is None
 
 
-def test_a_further_name_of_a_file_and_a_link_are_noticed(tmp_path: Path) -> None:
+def test_new_hard_links_and_symlinks_count_as_complete(tmp_path: Path) -> None:
     manifest = Manifest(Tree("a", str(tmp_path)))
     (tmp_path / "file").write_text("x")
     (tmp_path / "other").hardlink_to(tmp_path / "file")
@@ -218,5 +221,5 @@ def test_a_further_name_of_a_file_and_a_link_are_noticed(tmp_path: Path) -> None
 def test_a_plan_tells_files_and_directories_apart() -> None:
     lines = [f"*deleting  --------- del. 0 {name}" for name in ("d/", "a")]
     lines += [">f+++++++++rw-rw-r-- recv 4 b", "cd+++++++++rwxrwxr-x recv 4096 e/"]
-    found = dry_run.planned(dry_run.items(lines))
-    assert (found.deletions, found.deleted_files, found.files) == (2, 1, 1)
+    plan = dry_run.planned(dry_run.items(lines))
+    assert (plan.deletions, plan.deleted_files, plan.files) == (2, 1, 1)

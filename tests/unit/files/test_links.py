@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.files import manager
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.status import Seen
+from flask_hsmx_cluster.files.status import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
 from flask_hsmx_cluster.files.tree_alarms import tree_alarms
 
@@ -37,8 +37,8 @@ class Gateway:
 
     def alarms(self, passive: Gateway) -> str:
         report = passive.report()
-        seen = Seen(self.report(), manager._digests_of(report), manager._details_of(report))
-        return " ".join(alarm.text for alarm in tree_alarms(self.tree, "active", seen))
+        sync_state = SyncState(self.report(), manager._digests_of(report), manager._details_of(report))
+        return " ".join(alarm.text for alarm in tree_alarms(self.tree, "active", sync_state))
 
 
 @pytest.fixture

@@ -21,8 +21,8 @@ pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
 @pytest.fixture
 def gateway(tmp_path: Path) -> Iterator[Gateway]:
     gateway = Gateway(tmp_path)
-    (gateway.there / "süb").mkdir()
-    (gateway.there / "süb" / "file").write_text("x")
+    (gateway.active_root / "süb").mkdir()
+    (gateway.active_root / "süb" / "file").write_text("x")
     gateway.pull()
     yield gateway
     gateway.become_active()
@@ -49,21 +49,21 @@ def summary(root: Path) -> Summary:
     ],
 )
 def test_a_changed_mode_arrives(gateway: Gateway, name: str, original: int, copy: int) -> None:
-    (gateway.there / name).chmod(original)
-    assert summary(gateway.there).digest == summary(gateway.here).digest, "as former versions compute it"
-    assert summary(gateway.there).modes != summary(gateway.here).modes
+    (gateway.active_root / name).chmod(original)
+    assert summary(gateway.active_root).digest == summary(gateway.passive_root).digest, "as former versions compute it"
+    assert summary(gateway.active_root).modes != summary(gateway.passive_root).modes
     gateway.pull()
-    assert mode(gateway.here / name) == copy
-    assert summary(gateway.there).modes == summary(gateway.here).modes
+    assert mode(gateway.passive_root / name) == copy
+    assert summary(gateway.active_root).modes == summary(gateway.passive_root).modes
 
 
 def test_a_copy_that_was_closed_to_its_group_is_opened_again(gateway: Gateway) -> None:
-    (gateway.here / "süb" / "file").chmod(0o604)
+    (gateway.passive_root / "süb" / "file").chmod(0o604)
     gateway.pull()
-    assert mode(gateway.here / "süb" / "file") == 0o664
+    assert mode(gateway.passive_root / "süb" / "file") == 0o664
 
 
-def test_entries_of_another_user_are_made_anew(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entries_of_another_user_are_recreated(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     chmod = os.chmod
 
     def refuse_existing(path: Any, bits: int, **options: Any) -> None:
@@ -71,14 +71,14 @@ def test_entries_of_another_user_are_made_anew(gateway: Gateway, monkeypatch: py
             raise PermissionError
         chmod(path, bits, **options)
 
-    (gateway.here / "süb" / "own.pem").write_text("never copied")
-    (gateway.here / "süb").chmod(0o770)
-    (gateway.there / "süb" / "file").chmod(0o750)
+    (gateway.passive_root / "süb" / "own.pem").write_text("never copied")
+    (gateway.passive_root / "süb").chmod(0o770)
+    (gateway.active_root / "süb" / "file").chmod(0o750)
     monkeypatch.setattr(os, "chmod", refuse_existing)
     result = gateway.pull()
     assert (result.partly, result.aside, result.files) == ("", "", 0)
-    assert [mode(gateway.here / name) for name in ("süb", "süb/file")] == [0o775, 0o770]
-    assert sorted(os.listdir(gateway.here / "süb")) == ["file", "own.pem"]
+    assert [mode(gateway.passive_root / name) for name in ("süb", "süb/file")] == [0o775, 0o770]
+    assert sorted(os.listdir(gateway.passive_root / "süb")) == ["file", "own.pem"]
 
 
 def test_no_mode_is_set_through_a_link(tmp_path: Path) -> None:

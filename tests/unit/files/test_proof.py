@@ -40,11 +40,11 @@ def test_the_proof_is_as_old_as_the_last_pass() -> None:
     ],
     ids=["never pulled", "cannot pull", "unreadable", "different"],
 )
-def test_the_proof_fails(comparison: Comparison) -> None:
+def test_proof_fails_for_a_faulty_comparison(comparison: Comparison) -> None:
     assert not evidence_of(comparison).proof(LATER).holds
 
 
-def test_a_change_must_arrive_soon() -> None:
+def test_proof_fails_if_a_change_does_not_arrive_in_time() -> None:
     evidence = evidence_of(EQUAL)
     evidence.record_change(100.5)
     evidence.record_comparison(EQUAL, began_at=100.4)
@@ -64,7 +64,7 @@ def test_a_busy_directory_is_proven_while_its_changes_arrive(complete: bool, arr
     assert evidence.claim_full_pass(160.0), "it finds what no report has named"
 
 
-def test_failed_passes_are_repeated_ever_more_slowly() -> None:
+def test_failed_passes_are_retried_with_back_off() -> None:
     evidence = evidence_of(replace(EQUAL, complete=False))
     assert [now for now in range(100, 140) if evidence.claim_full_pass(now)] == [100, 101, 102, 104, 108, 116, 126, 136]
 

@@ -14,13 +14,13 @@ from flask_hsmx_cluster.files import tracker
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Summary
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.status import Seen
+from flask_hsmx_cluster.files.status import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
 
 LEASES = {b"leases"}
 
 
-class Followed:
+class TrackedTree:
     """A tree with more files than are polled at once, and a clock of its own."""
 
     def __init__(self, directory: Path) -> None:
@@ -28,21 +28,21 @@ class Followed:
         self._now = 0.0
         for path in (self.root, directory / "files"):
             path.mkdir()
-        for name in ("leases", *map(str, range(3 * tracker.POLLED))):
+        for name in ("leases", *map(str, range(3 * tracker.POLL_BATCH_SIZE))):
             (self.root / name).write_bytes(b"1234")
             os.utime(self.root / name, (1, 1))
-        self._said: list[set[bytes] | None] = []
+        self._reported: list[set[bytes] | None] = []
         tree = Tree("a", str(self.root))
-        places = StateFiles(str(directory))
-        self._tracker = Tracker(tree, places, lambda _name, paths: self._said.append(paths))
+        state_files = StateFiles(str(directory))
+        self._tracker = Tracker(tree, state_files, lambda _name, paths: self._reported.append(paths))
         self._tracker.polls = True
-        assert self.said() == [None]
+        assert self.reported() == [None]
 
-    def said(self, after_s: float = 0.5) -> list[set[bytes] | None]:
-        self._said = []
+    def reported(self, after_s: float = 0.5) -> list[set[bytes] | None]:
+        self._reported = []
         self._now = self._now + after_s
         self._tracker.catch_up(self._now)
-        return self._said
+        return self._reported
 
     @property
     def summary(self) -> Summary:
@@ -53,12 +53,12 @@ class Followed:
 
 
 @pytest.fixture
-def tree(tmp_path: Path) -> Followed:
-    return Followed(tmp_path)
+def tree(tmp_path: Path) -> TrackedTree:
+    return TrackedTree(tmp_path)
 
 
 @pytest.fixture
-def file(tree: Followed) -> Iterator[int]:
+def file(tree: TrackedTree) -> Iterator[int]:
     with (tree.root / "leases").open("r+b") as opened:
         yield opened.fileno()
 
@@ -67,125 +67,125 @@ WRITES: dict[str, Callable[[int], object]] = {
     "appended": lambda file: os.pwrite(file, b"5", 4),
     "in place": lambda file: os.pwrite(file, b"5", 0),
     "cut": lambda file: os.truncate(file, 0),
-    "to what it was": lambda file: [os.pwrite(file, one, 0) for one in (b"5", b"1")],
+    "to what it was": lambda file: [os.pwrite(file, entry, 0) for entry in (b"5", b"1")],
 }
 
 
 @pytest.mark.parametrize("how", WRITES)
-def test_a_write_is_told_once(tree: Followed, file: int, how: str) -> None:
+def test_write_is_reported_once(tree: TrackedTree, file: int, how: str) -> None:
     WRITES[how](file)
-    assert tree.said() == [LEASES]
-    assert tree.said() == []
+    assert tree.reported() == [LEASES]
+    assert tree.reported() == []
 
 
-def test_a_new_file_that_stays_open_and_empty_is_told(tree: Followed) -> None:
+def test_new_file_that_stays_open_and_empty_is_reported(tree: TrackedTree) -> None:
     """The peer's full pass copies it, so the trees would differ until the next scan."""
     with (tree.root / "new").open("ab"):
-        assert [tree.said(), tree.said(tracker.UNWRITTEN_S), tree.said()] == [[], [{b"new"}], []]
+        assert [tree.reported(), tree.reported(tracker.EMPTY_FILE_DELAY_S), tree.reported()] == [[], [{b"new"}], []]
 
 
-def test_each_write_to_a_mapping_is_told(tree: Followed, file: int) -> None:
+def test_each_write_to_a_memory_mapping_is_reported(tree: TrackedTree, file: int) -> None:
     with mmap.mmap(file, 0) as mapped:
-        assert tree.said() == []
+        assert tree.reported() == []
         for value in range(4):
             mapped[0] = value
-            assert tree.said(30) == [LEASES]
-            assert tree.said() == []
+            assert tree.reported(30) == [LEASES]
+            assert tree.reported() == []
 
 
-def test_a_mapping_is_followed_after_another_writer_has_closed_the_file(tree: Followed, file: int) -> None:
+def test_a_mapping_is_followed_after_another_writer_has_closed_the_file(tree: TrackedTree, file: int) -> None:
     with mmap.mmap(file, 0) as mapped:
         mapped[0] = 0
         (tree.root / "leases").open("ab").close()
-        assert tree.said() == [LEASES]
+        assert tree.reported() == [LEASES]
         mapped[0] = 1
-        assert tree.said() == [LEASES]
+        assert tree.reported() == [LEASES]
 
 
-def test_of_a_rotation_the_files_are_told_before_what_went(tree: Followed, file: int) -> None:
+def test_log_rotation_reports_new_files_before_deletions(tree: TrackedTree, file: int) -> None:
     (tree.root / "leases").rename(tree.root / "leases.1")
-    assert tree.said() == [{b"leases.1"}, None]
+    assert tree.reported() == [{b"leases.1"}, None]
     os.write(file, b"late")
-    assert tree.said() == [{b"leases.1"}]
+    assert tree.reported() == [{b"leases.1"}]
 
 
-def test_a_large_file_is_told_less_often_but_at_once_when_closed(
-    tree: Followed, file: int, monkeypatch: pytest.MonkeyPatch
+def test_large_file_is_reported_less_often_but_at_once_when_closed(
+    tree: TrackedTree, file: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tracker, "WRITTEN_PER_S", 1)
+    monkeypatch.setattr(tracker, "WRITTEN_BYTES_PER_S", 1)
     os.write(file, b"a")
-    assert tree.said() == [LEASES]
+    assert tree.reported() == [LEASES]
     os.write(file, b"b")
-    assert tree.said() == []
-    assert tree.said(4) == [LEASES]
+    assert tree.reported() == []
+    assert tree.reported(4) == [LEASES]
     (tree.root / "leases").write_text("done")
-    assert tree.said() == [LEASES]
+    assert tree.reported() == [LEASES]
 
 
 def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
-    seen = Seen()
+    sync_state = SyncState()
     pulled = []
     for now in range(700):
-        seen.reported(["a"], now)
-        seen.compared({"a": False}, now, "")
-        if seen.may_pull("a", now):
+        sync_state.record_peer_change(["a"], now)
+        sync_state.record_comparison({"a": False}, now, "")
+        if sync_state.claim_pull("a", now):
             pulled.append(now)
     assert pulled == [300, 600]
-    assert seen.may_pull("a", 703)
+    assert sync_state.claim_pull("a", 703)
 
 
-def test_a_directory_that_is_made_anew_is_followed_at_once(tree: Followed) -> None:
+def test_recreated_directory_is_tracked_at_once(tree: TrackedTree) -> None:
     shutil.rmtree(tree.root)
-    assert tree.said() == [None]
-    assert tree.said() == []
+    assert tree.reported() == [None]
+    assert tree.reported() == []
     tree.root.mkdir()
-    assert tree.said() == [None]
+    assert tree.reported() == [None]
     (tree.root / "leases").write_text("new")
-    assert tree.said() == [LEASES]
+    assert tree.reported() == [LEASES]
 
 
-def test_a_changed_mode_asks_for_a_full_pass(tree: Followed) -> None:
+def test_a_changed_mode_asks_for_a_full_pass(tree: TrackedTree) -> None:
     (tree.root / "leases").chmod(0o750)
-    assert tree.said() == [None]
+    assert tree.reported() == [None]
     (tree.root / "leases").chmod(0o770)
-    assert tree.said() == [], "the copy's mode is the same"
+    assert tree.reported() == [], "the copy's mode is the same"
 
 
 def test_a_root_that_is_a_link_is_followed_when_it_is_repointed(tmp_path_factory: pytest.TempPathFactory) -> None:
-    tree = Followed(tmp_path_factory.mktemp("state"))
+    tree = TrackedTree(tmp_path_factory.mktemp("state"))
     disk = tmp_path_factory.mktemp("disk")
     shutil.rmtree(tree.root)
     for target in (disk / "first", disk / "second"):
         target.mkdir()
         tree.root.unlink(missing_ok=True)
         tree.root.symlink_to(target)
-        tree.said()
+        tree.reported()
         (target / "leases").write_text("new")
-        assert tree.said() == [LEASES]
+        assert tree.reported() == [LEASES]
 
 
 @pytest.mark.parametrize("target", ["files", "/etc"])
-def test_a_link_to_the_state_or_the_system_is_not_followed(tree: Followed, target: str) -> None:
+def test_a_link_to_the_state_or_the_system_is_not_followed(tree: TrackedTree, target: str) -> None:
     shutil.rmtree(tree.root)
     tree.root.symlink_to(target)
-    tree.said()
+    tree.reported()
     assert tree.summary.digest == ""
     assert "cannot be replicated" in tree.summary.problem
 
 
-def test_a_scan_finds_what_inotify_has_missed(tree: Followed) -> None:
+def test_a_scan_finds_what_inotify_has_missed(tree: TrackedTree) -> None:
     (tree.root / "new").write_text("x")
     tree.lose_events()
-    assert tree.said() == []
-    assert tree.said(tracker.SCAN_INTERVAL_S) == [None]
+    assert tree.reported() == []
+    assert tree.reported(tracker.SCAN_INTERVAL_S) == [None]
 
 
-def test_skipped_paths_that_lead_to_data_are_named(tree: Followed, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_skipped_paths_that_lead_to_data_are_named(tree: TrackedTree, tmp_path_factory: pytest.TempPathFactory) -> None:
     (tree.root / "uploads").symlink_to(tmp_path_factory.mktemp("disk"))
     (tree.root / "dangling").symlink_to("nothing")
     (tree.root / "system").symlink_to("/usr/share")
     os.mkfifo(tree.root / "pipe")
     with (tree.root / "video").open("wb") as video:
         video.truncate(2**31)
-    tree.said()
+    tree.reported()
     assert tree.summary.unprotected == ("uploads", "video")

@@ -1,4 +1,4 @@
-"""The process of files, without the agent: what it knows of the declared directories, and when."""
+"""The files worker without the agent."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from flask_hsmx_cluster.worker import AgentSocket
 from tests.waiting import within
 
 
-class Nobody:
+class FakeSocket:
     """Stands for the agent's lines."""
 
     def write(self, _message: Any) -> None:
@@ -29,17 +29,17 @@ class Nobody:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
-def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Path) -> None:
+def test_file_count_waits_for_the_first_scan(tmp_path: Path) -> None:
     state = tmp_path / "state"
     root = tmp_path / "portal"
     state.mkdir()
     root.mkdir()
     for number in range(3):
         (root / str(number)).write_text("x")
-    nobody = cast(AgentSocket, Nobody())
-    process = FilesWorker(nobody, nobody)
-    here = Future[int]()
-    process.configure(
+    agent_socket = cast(AgentSocket, FakeSocket())
+    files_worker = FilesWorker(agent_socket, agent_socket)
+    file_count = Future[int]()
+    files_worker.configure(
         Configure(
             files=Files((Tree("portal", str(root)),)).to_json(),
             state_dir=str(state),
@@ -49,9 +49,9 @@ def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Pa
             peer=PeerKeys(),
         )
     )
-    threading.Thread(target=lambda: here.set_result(process._files_here("portal")), daemon=True).start()
-    assert here.result(timeout=30) == 3
-    process._trackers["portal"].end()
+    threading.Thread(target=lambda: file_count.set_result(files_worker._count_files("portal")), daemon=True).start()
+    assert file_count.result(timeout=30) == 3
+    files_worker._trackers["portal"].end()
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
@@ -62,10 +62,10 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
         monkeypatch.setattr(module, limit, 600.0)
     state = tmp_path_factory.mktemp("state")
     root = tmp_path_factory.mktemp("leases")
-    nobody = cast(AgentSocket, Nobody())
-    process = FilesWorker(nobody, nobody)
+    agent_socket = cast(AgentSocket, FakeSocket())
+    files_worker = FilesWorker(agent_socket, agent_socket)
     files = participant.DeclaredFiles(Transition(at=float("inf")))
-    process.configure(
+    files_worker.configure(
         Configure(
             files=Files((Tree("leases", str(root)),)).to_json(),
             state_dir=str(state),
@@ -76,16 +76,16 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
         )
     )
     files.configure({"socket": str(state / STEPS_SOCKET)})
-    tracker = process._trackers["leases"]
+    tracker = files_worker._trackers["leases"]
     hand_over = threading.Thread(target=files.before_passive, daemon=True)
     assert tracker.known.wait(60)
-    process.get_report(GetReport(there={"leases": tracker.summary.digest}))
+    files_worker.get_report(GetReport(there={"leases": tracker.summary.digest}))
     (root / "leases").write_text("last")
     hand_over.start()
     assert within(5, lambda: tracker.summary.size == 4)
     hand_over.join(0.1)
     assert hand_over.is_alive()
-    process.get_report(GetReport(there={"leases": tracker.summary.digest}))
+    files_worker.get_report(GetReport(there={"leases": tracker.summary.digest}))
     assert within(5, lambda: not hand_over.is_alive())
     tracker.end()
 
@@ -95,12 +95,12 @@ def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, 
     files = participant.DeclaredFiles(Transition(at=100.0))
     limits = list[float]()
     monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
-    monkeypatch.setattr(files, "_step", lambda _step, limit_s: limits.append(limit_s))
+    monkeypatch.setattr(files, "_request_step", lambda _request_step, limit_s: limits.append(limit_s))
     files.before_passive()
     assert limits == [waited_s]
 
 
-def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:
+def test_scan_handles_a_tree_deeper_than_the_recursion_limit(tmp_path: Path) -> None:
     deepest = tmp_path
     for _ in range(1200):
         deepest = deepest / "d"

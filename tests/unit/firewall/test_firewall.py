@@ -1,4 +1,4 @@
-"""The rules for the other gateway: which, as text, and whether anything lets in more."""
+"""The rules for the other gateway, their text forms, and the check for rules that admit more."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ SERVICE = Peer(ip_address("10.0.0.2"), "service")
 
 
 def ports(*firmwares: str, **more: Any) -> list[str]:
-    return [f"{one.port}/{one.protocol}" for one in services(firmwares, **more)]
+    return [f"{item.port}/{item.protocol}" for item in services(firmwares, **more)]
 
 
 # Which
 
 
-def test_the_manuals_rules_before_and_since_5_2_03() -> None:
+def test_ports_match_the_manual_before_and_since_firmware_5_2_03() -> None:
     assert ports("5.2.02", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp"]
     assert ports("5.2.03", "5.2.03") == ["80/tcp", "5432/tcp", "5555/udp", "22/tcp"]
 
 
-def test_a_mixed_pair_has_both_until_both_are_new() -> None:
+def test_mixed_firmware_pair_opens_both_ssh_and_rsync() -> None:
     assert ports("5.2.02", "5.2.03") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp", "22/tcp"]
     assert ports("5.2.03", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp", "22/tcp"]
 
@@ -59,16 +59,16 @@ def test_a_mixed_pair_has_both_until_both_are_new() -> None:
         ("\u0665.2", {22, 873}),
     ],
 )
-def test_how_a_version_is_read(version: str, expected: set[int]) -> None:
-    assert {one.port for one in services([version]) if one.use in (Use.SSH, Use.RSYNC)} == expected
+def test_firmware_version_selects_ssh_or_rsync(version: str, expected: set[int]) -> None:
+    assert {item.port for item in services([version]) if item.use in (Use.SSH, Use.RSYNC)} == expected
 
 
-def test_each_rule_has_one_source_and_what_is_copied_keeps_to_the_cables() -> None:
-    found = rules(services(["5.2.03"], connections=True), [SYNC, BACKUP, SERVICE, SYNC])
-    assert len(found) == len(set(found))
-    by_source = {str(one.source): [] for one in found}  # type: dict[str, list[int]]
-    for one in found:
-        by_source[str(one.source)].append(one.service.port)
+def test_each_rule_has_one_source_and_replication_uses_only_direct_links() -> None:
+    result = rules(services(["5.2.03"], connections=True), [SYNC, BACKUP, SERVICE, SYNC])
+    assert len(result) == len(set(result))
+    by_source = {str(item.source): [] for item in result}  # type: dict[str, list[int]]
+    for item in result:
+        by_source[str(item.source)].append(item.service.port)
     assert by_source == {
         "10.99.0.2": [80, 5432, 5555, 22, 3780],
         "fd00:98::2": [80, 5432, 5555, 22, 3780],
@@ -76,17 +76,17 @@ def test_each_rule_has_one_source_and_what_is_copied_keeps_to_the_cables() -> No
     }
 
 
-def test_ports_of_the_configuration_are_taken_over() -> None:
+def test_configured_ports_are_used() -> None:
     assert ports("5.2.03", http=8080, database=5433, heartbeats=6666) == ["8080/tcp", "5433/tcp", "6666/udp", "22/tcp"]
 
 
-def test_the_addresses_are_the_other_gateways() -> None:
+def test_peers_of_returns_the_other_gateways_addresses() -> None:
     settings = from_dict(cluster_settings())
-    assert [(one.kind, str(one.address)) for one in peers_of(settings, OWN_ID)] == [
+    assert [(item.kind, str(item.address)) for item in peers_of(settings, OWN_ID)] == [
         ("sync", "192.168.254.2"),
         ("backup", "172.31.0.2"),
     ]
-    assert [str(one.address) for one in peers_of(settings, PEER_ID)] == ["192.168.254.1", "172.31.0.1"]
+    assert [str(item.address) for item in peers_of(settings, PEER_ID)] == ["192.168.254.1", "172.31.0.1"]
     assert not list(peers_of(from_dict(cluster_settings(paired=False)), OWN_ID))
     assert len(settings.links) <= MOST_PEERS
 
@@ -98,7 +98,7 @@ def all_rules() -> tuple[Rule, ...]:
     return rules(services(["5.2.02", "5.2.03"], connections=True), [SYNC, BACKUP, SERVICE])
 
 
-def test_as_text_for_nftables_and_iptables() -> None:
+def test_rules_are_rendered_for_nftables_and_iptables() -> None:
     nft = firewall_rules.nftables(all_rules())
     iptables = firewall_rules.iptables(all_rules())
     assert nft.count("accept") == iptables.count("ACCEPT") == len(all_rules()) == 14
@@ -108,48 +108,48 @@ def test_as_text_for_nftables_and_iptables() -> None:
     assert "ip6tables -I INPUT -s fd00:98::2/128 -p tcp --dport 5432 " in iptables
 
 
-def test_our_own_table_closes_what_only_the_other_gateway_uses() -> None:
-    found = firewall_rules.own_table(services(["5.2.02", "5.2.03"], connections=True), [SYNC.address, BACKUP.address])
-    assert "tcp dport { 873, 5432 } drop" in found
-    assert "udp dport { 5555 } drop" in found
+def test_own_table_closes_the_ports_that_only_the_peer_uses() -> None:
+    result = firewall_rules.own_table(services(["5.2.02", "5.2.03"], connections=True), [SYNC.address, BACKUP.address])
+    assert "tcp dport { 873, 5432 } drop" in result
+    assert "udp dport { 5555 } drop" in result
     for guests in ("80", " 22", "3780"):  # the portal, administrators, and what has a table of its own
-        assert guests not in found
-    assert "ip saddr { 10.99.0.2 } accept" in found
-    assert "ip6 saddr { fd00:98::2 } accept" in found
+        assert guests not in result
+    assert "ip saddr { 10.99.0.2 } accept" in result
+    assert "ip6 saddr { fd00:98::2 } accept" in result
 
 
 # Does anything let in more?
 
 
-def judged(*allowed: check.Allowed) -> list[tuple[str, str]]:
-    found = check.check(allowed, services(["5.2.03"]), [SYNC])
-    return [(one.key, one.text + one.remedy) for one in found]
+def findings_for(*allowed: check.Allowed) -> list[tuple[str, str]]:
+    result = check.check(allowed, services(["5.2.03"]), [SYNC])
+    return [(item.key, item.text + item.remedy) for item in result]
 
 
 def host(**rule: Any) -> check.Allowed:
     return check.stated([{"protocol": "tcp", "port": 5432, **rule}])[0]
 
 
-def test_single_addresses_are_in_order() -> None:
-    assert judged(host(source="10.99.0.2"), host(source="10.99.0.2/32"), host(source="fd00::2")) == []
+def test_single_source_addresses_cause_no_finding() -> None:
+    assert findings_for(host(source="10.99.0.2"), host(source="10.99.0.2/32"), host(source="fd00::2")) == []
 
 
 def test_a_range_and_a_missing_source_are_warned_about() -> None:
-    ((key, said),) = judged(host(source="10.99.0.0/24", note="copy"))
+    ((key, text),) = findings_for(host(source="10.99.0.0/24", note="copy"))
     assert key == "firewall_range"
-    assert "5432/tcp (database)" in said
-    assert "is 10.99.0.0/24" in said
-    assert "rule 1 (“copy”)" in said
-    assert "10.99.0.2" in said
-    ((key, said),) = judged(host(source=""))
+    assert "5432/tcp (database)" in text
+    assert "is 10.99.0.0/24" in text
+    assert "rule 1 (“copy”)" in text
+    assert "10.99.0.2" in text
+    ((key, text),) = findings_for(host(source=""))
     assert key == "firewall_anybody"
-    assert "is no source address" in said
-    assert "10.99.0.2" in said
+    assert "is no source address" in text
+    assert "10.99.0.2" in text
 
 
-def test_rules_for_others_and_of_other_ports_are_not_the_clusters() -> None:
-    assert judged(host(port=80, for_others=True), host(port=443), host(protocol="udp")) == []
-    assert [key for key, _ in judged(host(port=80))] == ["firewall_anybody"]
+def test_rules_for_other_clients_or_ports_are_ignored() -> None:
+    assert findings_for(host(port=80, for_others=True), host(port=443), host(protocol="udp")) == []
+    assert [key for key, _ in findings_for(host(port=80))] == ["firewall_anybody"]
 
 
 @pytest.mark.parametrize(
@@ -203,11 +203,11 @@ def input_chain(*lines: str, policy: str = "drop", before: str = "") -> str:
 def test_all_texts_are_understood_by_nft(nft: Callable[[str], Any]) -> None:
     base = input_chain('iifname "lo" accept', "ct state established,related accept")
     listing = nft(base + firewall_rules.nftables(all_rules()))
-    found = check.allowed(listing)
-    assert [(one.protocol, one.ports[0][0], str(one.sources[0].network_address)) for one in found] == [
-        (one.service.protocol, one.service.port, str(one.source)) for one in all_rules()
+    result = check.allowed(listing)
+    assert [(item.protocol, item.ports[0][0], str(item.sources[0].network_address)) for item in result] == [
+        (item.service.protocol, item.service.port, str(item.source)) for item in all_rules()
     ]
-    assert list(check.check(found, services(["5.2.02", "5.2.03"], connections=True), [SYNC])) == []
+    assert list(check.check(result, services(["5.2.02", "5.2.03"], connections=True), [SYNC])) == []
     own = firewall_rules.own_table(services(["5.2.02"]), [SYNC.address, BACKUP.address])
     assert check.closes(nft(f"table inet {firewall_rules.TABLE} {{\n{own}\n}}"))
 
@@ -243,19 +243,19 @@ def test_all_texts_are_understood_by_nft(nft: Callable[[str], Any]) -> None:
         ("meta l4proto icmp accept", ""),
     ],
 )
-def test_what_a_rule_of_the_kernel_lets_in(nft: Callable[[str], Any], line: str, expected: str) -> None:
+def test_kernel_accept_rules_are_parsed(nft: Callable[[str], Any], line: str, expected: str) -> None:
     listing = nft(input_chain(line, before="set friends { type ipv4_addr; flags interval; elements = { 10.0.0.0/8 } }"))
-    wanted = [one for one in services(["5.2.03"]) if one.use is not Use.SETTINGS]
-    keys = [one.key for one in check.check(check.allowed(listing), wanted, [SYNC])]
+    wanted = [item for item in services(["5.2.03"]) if item.use is not Use.SETTINGS]
+    keys = [item.key for item in check.check(check.allowed(listing), wanted, [SYNC])]
     assert keys == ([expected] if expected else [])
 
 
 @needs_a_kernel
-def test_other_hooks_and_tables_that_are_left_out(nft: Callable[[str], Any]) -> None:
+def test_other_hooks_and_excluded_tables_are_skipped(nft: Callable[[str], Any]) -> None:
     chain = "add table inet {0}; add chain inet {0} {1} {{ type filter hook {1} priority 0; }};"
     chain += "add rule inet {0} {1} tcp dport 5432 accept;"
     listing = nft(chain.format("filter", "output") + chain.format("mine", "input"))
-    assert [one.where for one in check.allowed(listing)] == ["the nftables rule in table inet mine, chain input"]
+    assert [item.where for item in check.allowed(listing)] == ["the nftables rule in table inet mine, chain input"]
     assert check.allowed(listing, but=["mine"]) == []
     assert not check.closes(listing)
 
@@ -293,6 +293,6 @@ def test_other_hooks_and_tables_that_are_left_out(nft: Callable[[str], Any]) -> 
         },
     ],
 )
-def test_whatever_nft_may_print_is_borne(listing: Any) -> None:
+def test_arbitrary_nft_output_raises_no_error(listing: Any) -> None:
     assert check.allowed(listing) == []
     assert not check.closes(listing)

@@ -1,4 +1,4 @@
-"""The agent's own packet rules and the ports that it tries: two gateways in one process, a kernel that is made up."""
+"""The agent's own nftables table and the port probes, with two gateways in one process and a fake kernel."""
 
 from __future__ import annotations
 
@@ -61,72 +61,70 @@ def table(kernel: Kernel, events: list[str]) -> NftTable:
     return NftTable(True, lambda kind, *_: events.append(kind), kernel)
 
 
-def test_it_is_set_once_and_removed_with_the_other_gateway(table: NftTable, kernel: Kernel) -> None:
-    assert table.keep(SERVICES, []) == "removed"
+def test_table_is_set_once_and_removed_without_a_peer(table: NftTable, kernel: Kernel) -> None:
+    assert table.apply(SERVICES, []) == "removed"
     assert kernel.commits == 0
-    assert table.keep(SERVICES, [PEER]) == "set"
+    assert table.apply(SERVICES, [PEER]) == "set"
     assert "ip saddr { 10.9.0.2 } accept" in kernel.body
-    assert table.kept
-    assert table.keep(SERVICES, [PEER]) == "in place"
+    assert table.is_applied
+    assert table.apply(SERVICES, [PEER]) == "in place"
     assert kernel.commits == 1
-    assert table.keep(SERVICES, [PEER, OTHER]) == "set"
+    assert table.apply(SERVICES, [PEER, OTHER]) == "set"
     assert "10.8.0.2" in kernel.body
-    assert table.keep(SERVICES, []) == "removed"
+    assert table.apply(SERVICES, []) == "removed"
     assert kernel.body == ""
-    assert not table.kept
-    assert table.keep(SERVICES, []) == "no other gateway yet"
+    assert not table.is_applied
+    assert table.apply(SERVICES, []) == "no other gateway yet"
     assert kernel.commits == 3
 
 
-def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
-    table: NftTable, kernel: Kernel, events: list[str]
-) -> None:
-    table.keep(SERVICES, [PEER])
+def test_flushed_or_changed_table_is_restored_with_an_event(table: NftTable, kernel: Kernel, events: list[str]) -> None:
+    table.apply(SERVICES, [PEER])
     whole = kernel.body
     for changed in ("", whole.replace("drop", "accept")):
         kernel.body = changed
-        assert table.keep(SERVICES, [PEER]) == "set again"
+        assert table.apply(SERVICES, [PEER]) == "set again"
         assert kernel.body == whole
     assert events == ["firewall_restored"] * 2
 
 
-def test_one_that_a_former_configuration_left_is_removed(kernel: Kernel) -> None:
+def test_leftover_table_is_removed_when_disabled(kernel: Kernel) -> None:
     kernel.body = "left behind"
-    assert NftTable(False, lambda *_: None, kernel).keep(SERVICES, [PEER]) == "switched off"
+    assert NftTable(False, lambda *_: None, kernel).apply(SERVICES, [PEER]) == "switched off"
     assert kernel.body == ""
 
 
 def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kernel: Kernel) -> None:
     kernel.refuses = "nft is not installed."
-    assert table.keep(SERVICES, [PEER]) == "waits: nft is not installed."
-    assert not table.kept
+    assert table.apply(SERVICES, [PEER]) == "waits: nft is not installed."
+    assert not table.is_applied
     ((key, severity, text, remedy),) = table.alarms()
     assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.")
     assert "nft is not installed." in text
     kernel.refuses = ""
-    assert table.keep(SERVICES, [PEER]) == "set"
+    assert table.apply(SERVICES, [PEER]) == "set"
     assert table.alarms() == []
 
 
-def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
+def test_expected_probe_addresses_are_admitted_temporarily(
     table: NftTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table.expect(["10.7.0.2", "fe80::1%lan0", "no address"])
     for malformed in ([7], [None], [{}], {"not": "a list"}):
         with pytest.raises(RequestRefused):
             ReportPorts.from_json({"expect": malformed})
-    table.keep(SERVICES, [PEER])
+    table.apply(SERVICES, [PEER])
     assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body
     assert "fe80" not in kernel.body
     monkeypatch.setattr("flask_hsmx_cluster.firewall.nft_table.boot_time_s", lambda: 1e12)
-    table.keep(SERVICES, [PEER])
+    table.apply(SERVICES, [PEER])
     assert "{ 10.9.0.2 }" in kernel.body
 
 
-def test_however_many_addresses_are_told_few_are_kept(table: NftTable, kernel: Kernel) -> None:
+def test_expected_addresses_are_bounded(table: NftTable, kernel: Kernel) -> None:
     for number in range(200):
         table.expect([f"10.7.{number}.{host}" for host in range(200)])
-    table.keep(SERVICES, [PEER])
+    table.apply(SERVICES, [PEER])
     assert kernel.body.count("10.7.") <= 16
 
 
@@ -136,13 +134,13 @@ def test_however_many_addresses_are_told_few_are_kept(table: NftTable, kernel: K
 @pytest.fixture
 def kernels(world: World) -> dict[str, Kernel]:
     """Let both gateways keep a table, and form the cluster anew."""
-    found = {}
+    kernels = {}
     for name, gateway in world.gateways.items():
         firewall = gateway.agent.get(FirewallManager)
-        found[name] = Kernel()
-        firewall.table = NftTable(True, gateway.store.record, found[name])
-        firewall.keep_table()
-    return found
+        kernels[name] = Kernel()
+        firewall.table = NftTable(True, gateway.store.record, kernels[name])
+        firewall.maintain_table()
+    return kernels
 
 
 def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, kernels: dict[str, Kernel]) -> None:
@@ -150,27 +148,27 @@ def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, 
     assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
     assert kernels["B"].body == ""
-    world.a.agent.get(FirewallManager).keep_table()
+    world.a.agent.get(FirewallManager).maintain_table()
     assert kernels["A"].body == ""
 
 
 def test_new_addresses_are_let_in_before_they_are_tried(
     world: World, kernels: dict[str, Kernel], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    seen: list[tuple[str, bool, bool]] = []
+    probes: list[tuple[str, bool, bool]] = []
 
-    def look(route: PeerRoute, _port: int) -> str:
-        seen.append((route.remote, "10.7.0.2" in kernels["A"].body, "10.7.0.1" in kernels["B"].body))
+    def probe(route: PeerRoute, _port: int) -> str:
+        probes.append((route.remote, "10.7.0.2" in kernels["A"].body, "10.7.0.1" in kernels["B"].body))
         return ""
 
     for number, gateway in ((1, world.a), (2, world.b)):
         gateway.heartbeat.own_ports.append(port("new0", f"02:00:00:00:07:0{number}", f"10.7.0.{number}/24"))
-    found = world.a.service.settings()
-    for end in found["settings"]["links"][1]["ends"].values():
+    current = world.a.service.settings()
+    for end in current["settings"]["links"][1]["ends"].values():
         end.update(port="new0", address=end["address"].replace("10.8.", "10.7."))
-    monkeypatch.setattr(checks, "reachable", look)
-    world.a.service.propose(found["settings"], found["revision"])
-    assert seen == [("10.7.0.2", True, True)]
+    monkeypatch.setattr(checks, "reachable", probe)
+    world.a.service.propose(current["settings"], current["revision"])
+    assert probes == [("10.7.0.2", True, True)]
     assert "10.7.0.2" in kernels["A"].body
     assert "10.7.0.1" in kernels["B"].body
 
@@ -178,71 +176,78 @@ def test_new_addresses_are_let_in_before_they_are_tried(
 # Rules and trials, as the agent tells them
 
 
-def test_the_verb_tells_the_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_firewall_request_returns_the_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nftables, "ruleset", lambda: json.loads('{"nftables": []}'))
-    told = world.a.service.firewall()
-    assert {rule["source"] for rule in told["rules"]} == {"10.9.0.2", "10.8.0.2"}
-    assert (told["firmware"], told["peer_firmware"], told["closes"], told["table"]) == ("5.3", "5.3", False, "off")
+    report = world.a.service.firewall()
+    assert {rule["source"] for rule in report["rules"]} == {"10.9.0.2", "10.8.0.2"}
+    assert (report["firmware"], report["peer_firmware"], report["closes"], report["table"]) == (
+        "5.3",
+        "5.3",
+        False,
+        "off",
+    )
     assert {rule["source"] for rule in world.a.service.firewall(["fd00::2"])["rules"]} == {"fd00::2"}
     for wrong in ("10.0.0.0/24", "everybody", "ff02::1", "127.0.0.1", "fe80::1%lan0", ""):
         with pytest.raises(RequestRefused):
             world.a.service.firewall([wrong])
 
 
-def test_a_kernel_that_cannot_be_read_is_said(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_ruleset_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse() -> Any:
         raise ToolFailed("nft is not installed.")
 
     monkeypatch.setattr(nftables, "ruleset", refuse)
-    told = world.a.service.firewall()
-    assert told["closes"] is None
-    assert told["findings"] == []
+    report = world.a.service.firewall()
+    assert report["closes"] is None
+    assert report["findings"] == []
 
 
 @pytest.fixture
-def heard(world: World) -> World:
+def connected(world: World) -> World:
     for gateway in (world.a, world.b):
         gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     return world
 
 
-def texts(world: World, name: str = "A") -> list[str]:
-    return [one["text"] for one in world.gateways[name].service.preflight()["findings"]]
+def finding_texts(world: World, name: str = "A") -> list[str]:
+    return [finding["text"] for finding in world.gateways[name].service.preflight()["findings"]]
 
 
-def test_each_direction_is_tried_and_named(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert texts(heard) == []
+def test_closed_port_is_reported_with_its_direction(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert finding_texts(connected) == []
 
     def closed(route: PeerRoute, port: int) -> str:
         return "no answer in time" if (route.remote, port) == ("10.9.0.1", 22) else ""
 
     monkeypatch.setattr(ports, "reachable", closed)
     expected = "B cannot reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
-    assert texts(heard, "A") == texts(heard, "B") == [expected]
-    checked = {one["key"]: one["ok"] for one in heard.a.service.preflight()["checked"]}
+    assert finding_texts(connected, "A") == finding_texts(connected, "B") == [expected]
+    checked = {finding["key"]: finding["ok"] for finding in connected.a.service.preflight()["checked"]}
     assert not checked["ports"]
     assert checked["firewall"]
 
 
-def test_where_nothing_listens_for_files_nothing_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refused_ssh_port_is_no_finding_without_declared_files(
+    connected: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(ports, "reachable", lambda route, port: ports.REFUSED if port == 22 else "")
-    assert texts(heard) == []
+    assert finding_texts(connected) == []
 
 
-def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(heard: World) -> None:
-    heard.b.heartbeat.path_states["backup"] = "down"
-    (found,) = texts(heard)
-    assert found.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
+def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(connected: World) -> None:
+    connected.b.heartbeat.path_states["backup"] = "down"
+    (finding,) = finding_texts(connected)
+    assert finding.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
 
 
-def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
-    heard.cut = True
-    (found,) = texts(heard)
-    assert found.startswith("B could not be asked to test the TCP ports of A")
+def test_without_the_other_gateway_one_direction_is_tried(connected: World) -> None:
+    connected.cut = True
+    (finding,) = finding_texts(connected)
+    assert finding.startswith("B could not be asked to test the TCP ports of A")
 
 
 @pytest.mark.parametrize(
-    "told",
+    "report",
     [
         None,
         7,
@@ -253,22 +258,22 @@ def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
         [{"use": "shell", "protocol": "tcp", "port": 22}],
     ],
 )
-def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
+def test_ports_that_cannot_be_read_are_not_tried(report: Any) -> None:
     with pytest.raises(RequestRefused):
-        ProbePorts.from_json({"services": told})
+        ProbePorts.from_json({"services": report})
 
 
-def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    firewall = heard.b.agent.get(FirewallManager)
+def test_unreadable_probe_reply_is_a_finding(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    firewall = connected.b.agent.get(FirewallManager)
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
         monkeypatch.setattr(firewall, "probe_ports", lambda _request, answer=answer: answer)
-        assert any("its answer cannot be read" in text for text in texts(heard))
+        assert any("its answer cannot be read" in text for text in finding_texts(connected))
 
 
 # Configuration
 
 
-def test_the_key_says_table_or_off() -> None:
+def test_firewall_setting_accepts_only_table_or_off() -> None:
     values = {"HSMX_CLUSTER_FIREWALL_URL": "/fw", "HSMX_CLUSTER_FIRMWARE_VERSION": "5.2.03"}
     assert Config.load(values).firewall == "off"
     assert Config.load(values).firewall_url == "/fw"
@@ -288,5 +293,5 @@ def test_the_key_says_table_or_off() -> None:
         ("nonsense", 5432),
     ],
 )
-def test_the_databases_port(world: World, url: str | None, expected: int) -> None:
+def test_database_port_is_read_from_the_url(world: World, url: str | None, expected: int) -> None:
     assert replace(world.a.config, database_url=url).database_port == expected

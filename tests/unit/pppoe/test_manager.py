@@ -1,4 +1,4 @@
-"""PPPoE connections as the agent tends them: events, what the other gateway is told, and what it takes from there."""
+"""The PPPoE manager: its events, its proof, and the sessions that the gateways exchange."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ OTHER = "02:aa:bb:cc:dd:ee"
 SESSION = {"name": "fibre", "session": 7, "concentrator_mac": OTHER, "mac": MAC}
 
 
-class Surroundings:
+class FakeCluster:
     """Stands in for the cluster, the store, the peer and the services manager."""
 
     def __init__(self) -> None:
         self.rows: list[dict[str, Any]] = []
         self.events: list[tuple[str, str, str]] = []
-        self.asked: list[tuple[str, dict[str, Any]]] = []
-        self.wishes: list[dict[str, Any]] = []
+        self.peer_requests: list[tuple[str, dict[str, Any]]] = []
+        self.worker_requests: list[dict[str, Any]] = []
         self.active = True
         self.absent = False
-        self.roles_asked = 0
+        self.role_queries = 0
         self.config = SimpleNamespace(pppd="sh")
         self.connections: list[SimpleNamespace] = []
         self.reply: dict[str, Any] | Exception = {}
@@ -55,7 +55,7 @@ class Surroundings:
         self.events.append((kind, severity, text))
 
     def role(self) -> str:
-        self.roles_asked += 1  # the heartbeat loop is woken up for it
+        self.role_queries += 1  # the heartbeat loop is woken up for it
         return "active" if self.active else "passive"
 
     def peer(self) -> object:
@@ -63,8 +63,8 @@ class Surroundings:
 
     def send(self, request: Any) -> Any:
         if request.wire_name == "command":
-            return self.wishes.append(request.to_json())
-        self.asked.append((request.wire_name, request.to_json()))
+            return self.worker_requests.append(request.to_json())
+        self.peer_requests.append((request.wire_name, request.to_json()))
         if self.absent:
             raise PeerUnavailable("It does not answer.")
         if isinstance(self.reply, Exception):
@@ -76,13 +76,13 @@ class Surroundings:
 
 
 @pytest.fixture
-def around() -> Surroundings:
-    return Surroundings()
+def cluster() -> FakeCluster:
+    return FakeCluster()
 
 
 @pytest.fixture
-def side(around: Surroundings) -> PPPoEManager:
-    return around.manager
+def pppoe(cluster: FakeCluster) -> PPPoEManager:
+    return cluster.manager
 
 
 def row(state: str, fault: str = "") -> dict[str, Any]:
@@ -90,57 +90,57 @@ def row(state: str, fault: str = "") -> dict[str, Any]:
     return {**SESSION, "state": state, "fault": fault, **more}
 
 
-def test_what_changes_is_recorded_once(side: PPPoEManager, around: Surroundings) -> None:
+def test_state_change_is_recorded_once(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
     looped = ("error", "The line is looped back.")
     for state, fault in (("dialling", ""), ("up", ""), ("up", ""), looped, looped):
-        around.rows = [row(state, fault)]
-        side.look()
-    assert [event[:2] for event in around.events] == [("pppoe_up", "info"), ("pppoe_down", "warning")]
-    assert "looped back" in around.events[1][2]
+        cluster.rows = [row(state, fault)]
+        pppoe.poll()
+    assert [event[:2] for event in cluster.events] == [("pppoe_up", "info"), ("pppoe_down", "warning")]
+    assert "looped back" in cluster.events[1][2]
 
 
-def test_the_other_gateway_is_told_sessions_that_are_new(side: PPPoEManager, around: Surroundings) -> None:
-    around.rows = [row("up")]
-    side.look()
-    side.look()
-    assert around.asked == [("pppoe_sessions", {"sessions": [SESSION]})]
+def test_new_sessions_are_sent_to_the_peer_once(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+    cluster.rows = [row("up")]
+    pppoe.poll()
+    pppoe.poll()
+    assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})]
 
 
-def test_without_connections_the_heartbeat_is_not_asked(side: PPPoEManager, around: Surroundings) -> None:
-    side.look()
-    assert not around.roles_asked
-    around.rows = [row("up")]
-    side.look()
-    around.active = False
-    around.rows = [row("down")]
-    side.look()
-    asked = around.roles_asked
-    side.look()
-    assert around.roles_asked == asked, "nor where its sessions have ended with the role"
+def test_without_connections_the_heartbeat_is_not_asked(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+    pppoe.poll()
+    assert not cluster.role_queries
+    cluster.rows = [row("up")]
+    pppoe.poll()
+    cluster.active = False
+    cluster.rows = [row("down")]
+    pppoe.poll()
+    queries = cluster.role_queries
+    pppoe.poll()
+    assert cluster.role_queries == queries, "nor where its sessions have ended with the role"
 
 
-def test_an_absent_one_is_not_asked_all_the_time_and_a_passive_tells_nothing(
-    side: PPPoEManager, around: Surroundings
+def test_sessions_are_not_resent_at_once_to_an_absent_peer_nor_while_passive(
+    pppoe: PPPoEManager, cluster: FakeCluster
 ) -> None:
-    around.absent = True
-    around.rows = [row("up")]
+    cluster.absent = True
+    cluster.rows = [row("up")]
     for _ in range(3):
-        side.look()
-    assert len(around.asked) == 1
-    around.active = False
-    side.look()
-    assert len(around.asked) == 1
+        pppoe.poll()
+    assert len(cluster.peer_requests) == 1
+    cluster.active = False
+    pppoe.poll()
+    assert len(cluster.peer_requests) == 1
 
 
-def test_what_the_other_gateway_tells_is_kept(side: PPPoEManager, around: Surroundings) -> None:
-    receive(side, "pppoe_sessions", {"sessions": [SESSION]})
-    assert around.peer_sessions == [SESSION]
-    receive(side, "pppoe_sessions", {"sessions": []})
-    assert around.peer_sessions == []
+def test_peer_sessions_are_stored(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+    receive(pppoe, "pppoe_sessions", {"sessions": [SESSION]})
+    assert cluster.peer_sessions == [SESSION]
+    receive(pppoe, "pppoe_sessions", {"sessions": []})
+    assert cluster.peer_sessions == []
 
 
 @pytest.mark.parametrize(
-    "told",
+    "sessions",
     [
         None,
         {},
@@ -156,21 +156,21 @@ def test_what_the_other_gateway_tells_is_kept(side: PPPoEManager, around: Surrou
         [{**SESSION, "name": "x" * 33}],
     ],
 )
-def test_what_is_no_session_is_refused(side: PPPoEManager, around: Surroundings, told: Any) -> None:
+def test_malformed_sessions_are_refused(pppoe: PPPoEManager, cluster: FakeCluster, sessions: Any) -> None:
     with pytest.raises(RequestRefused):
-        receive(side, "pppoe_sessions", {"sessions": told})
-    assert around.peer_sessions == []
+        receive(pppoe, "pppoe_sessions", {"sessions": sessions})
+    assert cluster.peer_sessions == []
 
 
-def test_a_wish_goes_to_where_the_role_is(side: PPPoEManager, around: Surroundings) -> None:
-    assert side.set_connection(SetConnection(name="fibre", connect=True)) == {"name": "fibre", "connect": True}
-    assert around.wishes == [{"participant": "pppoe", "name": "fibre", "connect": True}]
-    around.active = False
-    around.reply = {"name": "fibre", "connect": False}
-    side.set_connection(SetConnection(name="fibre", connect=False))
-    assert around.asked[-1] == ("pppoe", {"name": "fibre", "connect": False})
+def test_connect_request_is_forwarded_to_the_active_gateway(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+    assert pppoe.set_connection(SetConnection(name="fibre", connect=True)) == {"name": "fibre", "connect": True}
+    assert cluster.worker_requests == [{"participant": "pppoe", "name": "fibre", "connect": True}]
+    cluster.active = False
+    cluster.reply = {"name": "fibre", "connect": False}
+    pppoe.set_connection(SetConnection(name="fibre", connect=False))
+    assert cluster.peer_requests[-1] == ("pppoe", {"name": "fibre", "connect": False})
     with pytest.raises(RequestRefused):  # both think that the other one is active
-        receive(side, "pppoe", {"name": "fibre", "connect": True})
+        receive(pppoe, "pppoe", {"name": "fibre", "connect": True})
 
 
 @pytest.fixture
@@ -181,64 +181,64 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 
 
 @pytest.fixture
-def passive(side: PPPoEManager, around: Surroundings, clock: SimpleNamespace) -> PPPoEManager:
-    around.active = False
-    around.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
-    around.reply = {"active": True, "sessions": [SESSION]}
-    return side
+def passive(pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace) -> PPPoEManager:
+    cluster.active = False
+    cluster.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
+    cluster.reply = {"active": True, "sessions": [SESSION]}
+    return pppoe
 
 
-def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager, around: Surroundings) -> None:
+def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager, cluster: FakeCluster) -> None:
     assert [proof.observed_at for proof in passive.proofs()] == [None]
-    passive.look()
-    assert around.workers_sessions == [SESSION]
+    passive.poll()
+    assert cluster.workers_sessions == [SESSION]
     assert [(proof.holds, proof.observed_at) for proof in passive.proofs()] == [(True, 100.0)]
 
 
-def test_a_rebooted_peer_does_not_erase_its_old_sessions(passive: PPPoEManager, around: Surroundings) -> None:
+def test_a_rebooted_peer_does_not_erase_its_old_sessions(passive: PPPoEManager, cluster: FakeCluster) -> None:
     receive(passive, "pppoe_sessions", {"sessions": [SESSION]})
-    around.reply = {"active": False, "sessions": []}
-    passive.look()
-    assert around.workers_sessions == [SESSION]
+    cluster.reply = {"active": False, "sessions": []}
+    passive.poll()
+    assert cluster.workers_sessions == [SESSION]
 
 
-def test_an_older_peer_leaves_the_gateway_ready(passive: PPPoEManager, around: Surroundings) -> None:
-    around.reply = UnknownRequest(NOT_UNDERSTOOD)
-    passive.look()
+def test_an_older_peer_leaves_the_gateway_ready(passive: PPPoEManager, cluster: FakeCluster) -> None:
+    cluster.reply = UnknownRequest(NOT_UNDERSTOOD)
+    passive.poll()
     assert [proof.holds for proof in passive.proofs()] == [True]
 
 
 def test_unanswered_requests_age_the_proof_and_raise_an_alarm(
-    passive: PPPoEManager, around: Surroundings, clock: SimpleNamespace
+    passive: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
-    passive.look()
-    around.absent = True
+    passive.poll()
+    cluster.absent = True
     clock.now += 31
-    passive.look()
+    passive.poll()
     assert [proof.observed_at for proof in passive.proofs()] == [100.0]
     assert [alarm.key for alarm in passive.alarms()] == ["pppoe"]
-    around.absent = False
+    cluster.absent = False
     clock.now += 5
-    passive.look()
+    passive.poll()
     assert not list(passive.alarms())
 
 
 @pytest.mark.parametrize(("program", "port", "cause"), [("/no/pppd", "lo", "/no/pppd"), ("sh", "absent0", "absent0")])
 def test_a_gateway_that_could_not_dial_fails_its_proof(
-    passive: PPPoEManager, around: Surroundings, program: str, port: str, cause: str
+    passive: PPPoEManager, cluster: FakeCluster, program: str, port: str, cause: str
 ) -> None:
-    around.config.pppd = program
-    around.connections[0].port = port
-    passive.look()
+    cluster.config.pppd = program
+    cluster.connections[0].port = port
+    passive.poll()
     assert [proof.holds for proof in passive.proofs()] == [False]
     assert [cause in alarm.text for alarm in passive.alarms()] == [True]
 
 
 def test_the_report_is_repeated_for_an_older_peer(
-    side: PPPoEManager, around: Surroundings, clock: SimpleNamespace
+    pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
-    around.rows = [row("up")]
-    side.look()
+    cluster.rows = [row("up")]
+    pppoe.poll()
     clock.now += manager.REPORT_INTERVAL_S
-    side.look()
-    assert around.asked == [("pppoe_sessions", {"sessions": [SESSION]})] * 2
+    pppoe.poll()
+    assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})] * 2

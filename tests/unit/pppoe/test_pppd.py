@@ -1,4 +1,4 @@
-"""What pppd is given and what is understood of its log. Its own parser says whether anything could be injected."""
+"""pppd's options and log. The real pppd's parser shows that no option can be injected."""
 
 from __future__ import annotations
 
@@ -54,24 +54,24 @@ def row(**changes: object) -> dict[str, object]:
 
 
 @given(st.fixed_dictionaries({key: TEXT for key in ("user", "password", "service", "concentrator")}))
-def test_each_text_is_one_word_or_refused(texts: dict[str, str]) -> None:
+def test_option_value_is_quoted_as_one_word_or_refused(texts: dict[str, str]) -> None:
     try:
         connection = Connection.read(row(**texts))
     except ConfigError as error:
         assert not any(text in error.message for text in texts.values() if len(text) > 3 and text.isprintable())
         return
-    words = list(pppd_stand_in.words(pppd.options(connection, privileged=True)))
-    found = pppd_stand_in.options(words)
+    arguments = list(pppd_stand_in.words(pppd.options(connection, privileged=True)))
+    parsed = pppd_stand_in.options(arguments)
     names = {"user": "user", "password": "password", "service": "rp_pppoe_service", "concentrator": "rp_pppoe_ac"}
-    assert {key: found.get(names[key], "") for key in names} == texts
+    assert {key: parsed.get(names[key], "") for key in names} == texts
     plain = pppd_stand_in.options(list(pppd_stand_in.words(pppd.options(GOOD, privileged=True))))
-    assert set(found) - {"rp_pppoe_service", "rp_pppoe_ac"} == set(plain)
+    assert set(parsed) - {"rp_pppoe_service", "rp_pppoe_ac"} == set(plain)
 
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @settings(max_examples=60, deadline=None)
 @given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= LONGEST))
-def test_pppd_itself_reads_the_same_word(text: str) -> None:
+def test_real_pppd_parses_quoted_values_unchanged(text: str) -> None:
     """It names the option that it does not know; options are read before it looks for the kernel's PPP.
 
     (A colon would make two addresses of the word.)
@@ -83,14 +83,14 @@ def test_pppd_itself_reads_the_same_word(text: str) -> None:
         capture_output=True,
         text=True,
     )
-    told = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
-    assert told
-    assert told[1] == "zz" + text
+    output = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
+    assert output
+    assert output[1] == "zz" + text
 
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become somebody else")
-def test_without_privilege_pppd_is_asked_for_nothing_that_only_root_may_say() -> None:
+def test_unprivileged_options_file_has_no_privileged_option() -> None:
     assert PPPD
     plugins = ("nic-", "rp_pppoe_", "pppoe-")
     own = [line for line in pppd.options(GOOD, privileged=False).splitlines() if not line.startswith(plugins)]
@@ -113,13 +113,13 @@ def test_options_of_the_discovery_stand_before_the_port_or_pppd_ignores_them() -
 
 
 @pytest.mark.parametrize("name", ["../x", "a/b", "a b", "", "-x", "x" * 33, "a\n"])
-def test_a_name_makes_no_path_and_no_option(name: str) -> None:
+def test_connection_name_cannot_inject_a_path_or_an_option(name: str) -> None:
     with pytest.raises(ConfigError):
         Connection.read(row(name=name))
 
 
 @pytest.mark.parametrize("port", ["wan0 user x", "wan0\n", "../x", ""])
-def test_a_port_is_one_word(port: str) -> None:
+def test_port_name_cannot_inject_an_option(port: str) -> None:
     with pytest.raises(ConfigError):
         Connection.read(row(port=port))
 
@@ -156,26 +156,26 @@ LOG = {
 }
 
 
-def told(name: str) -> PppdLog:
-    found = PppdLog()
+def output(name: str) -> PppdLog:
+    parsed = PppdLog()
     for line in LOG[name]:
-        found.take(line, "wan0")
-    return found
+        parsed.parse_line(line, "wan0")
+    return parsed
 
 
-def test_its_log_is_understood() -> None:
-    up = told("up")
+def test_pppd_log_is_parsed() -> None:
+    up = output("up")
     assert (up.stage, up.session, up.concentrator_mac) == ("up", 17, "02:aa:bb:cc:dd:ee")
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
-    assert told("refused").wrong_password
-    assert "refused" in told("refused").fault
-    assert told("silent").fault == "No access concentrator answers on wan0."
-    assert told("dead").fault == "The provider has stopped answering."
-    assert told("no_kernel").fault == "This gateway's kernel has no PPP support."
+    assert output("refused").wrong_password
+    assert "refused" in output("refused").fault
+    assert output("silent").fault == "No access concentrator answers on wan0."
+    assert output("dead").fault == "The provider has stopped answering."
+    assert output("no_kernel").fault == "This gateway's kernel has no PPP support."
 
 
-def test_what_a_provider_says_is_shown_without_what_could_do_harm() -> None:
-    hostile = told("hostile")
+def test_provider_message_is_shown_without_control_characters() -> None:
+    hostile = output("hostile")
     assert hostile.fault.isprintable()
     assert (hostile.address, hostile.interface) == ("", "")
 
@@ -231,7 +231,7 @@ def test_a_program_that_others_can_write_is_not_asked_for_its_version(
 
 def test_a_privileged_option_is_named_with_its_remedy() -> None:
     log = PppdLog()
-    log.take("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
+    log.parse_line("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
     assert "defaultroute" in log.fault
     assert "agent install --pppoe" in log.fault
 
@@ -241,7 +241,7 @@ def finish(run: pppd.Pppd) -> None:
         select.select([run], [], [], 5)
 
 
-def test_secrets_are_in_a_file_of_ours_alone_until_it_has_read_them(tmp_path: Path) -> None:
+def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Path) -> None:
     script = f"""
     {FIND_OPTIONS}
     stat -c %a "$options" >{tmp_path}/mode; cp "$options" {tmp_path}/seen
@@ -273,7 +273,7 @@ def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_p
     assert not list(tmp_path.glob("*.options"))
 
 
-def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_short_log_writes_are_not_a_flood(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = pppd.Pppd(ON_LO, fake(tmp_path, "exec sleep 60"), tmp_path)
     run.start()
     pieces = [f"PPP session is {number}\n".encode() for number in range(1, 30)]
@@ -295,7 +295,7 @@ def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, mon
         finish(run)
 
 
-def test_a_port_that_is_not_there_is_said(tmp_path: Path) -> None:
+def test_missing_port_is_reported(tmp_path: Path) -> None:
     run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), fake(tmp_path, "exit 2"), tmp_path)
     with pytest.raises(ConfigError, match="no interface gone0"):
         run.start()
@@ -303,11 +303,9 @@ def test_a_port_that_is_not_there_is_said(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["exit 16", "kill -9 $$"])
-def test_the_provider_is_told_of_an_end_that_pppd_kept_to_itself(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
-) -> None:
+def test_padt_is_sent_if_pppd_exits_without_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
     sent: list[tuple[object, ...]] = []
-    monkeypatch.setattr(pppd, "send_padt", lambda *words: sent.append(words))
+    monkeypatch.setattr(pppd, "send_padt", lambda *arguments: sent.append(arguments))
     script = f"echo PPP session is 7; echo Connected to 02:AA:BB:CC:DD:EE via interface lo; {how}"
     run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
     run.start()
@@ -316,7 +314,7 @@ def test_the_provider_is_told_of_an_end_that_pppd_kept_to_itself(
     assert sent == [("lo", run.log.own_mac, "02:aa:bb:cc:dd:ee", 7)]
 
 
-def test_no_pppd_is_said_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
+def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
     run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
     run.start()  # setpriv is there, and says that pppd is not
     finish(run)
@@ -324,7 +322,7 @@ def test_no_pppd_is_said_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> Non
     assert not list(tmp_path.glob("*.options"))
 
 
-def test_what_an_earlier_process_left_is_ended(tmp_path: Path) -> None:
+def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
     run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
     run.start()

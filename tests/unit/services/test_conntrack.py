@@ -1,4 +1,4 @@
-"""Connection tracking as a participant: what conntrackd is told, and in which states it is shown."""
+"""The conntrack participant: the commands that conntrackd gets, and the states that are reported."""
 
 from __future__ import annotations
 
@@ -15,7 +15,12 @@ from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.linux.nftables import checked_address
 from flask_hsmx_cluster.services import conntrack
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
-from flask_hsmx_cluster.services.conntrackd_config import ConntrackConfig, configuration, entries, holding
+from flask_hsmx_cluster.services.conntrackd_config import (
+    ConntrackConfig,
+    hold_commands,
+    parse_entry_counts,
+    render_configuration,
+)
 from flask_hsmx_cluster.services.conntrackd_config import packet_rules as rules
 from tests.waiting import STARVED, within
 
@@ -54,7 +59,7 @@ def setup(where: Path, **changes: Any) -> dict[str, Any]:
 
 
 def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() -> None:
-    text = configuration(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN, 262144)
+    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144)
     channels = re.findall(r"UDP( Default)? \{\n(.*?)\n\t\}", text, re.DOTALL)
     assert [default for default, _ in channels] == [" Default", ""]
     first, second = ([line.strip() for line in lines.splitlines()] for _, lines in channels)
@@ -75,8 +80,8 @@ def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() ->
     assert "LockFile /state/c/lock" in text
 
 
-def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
-    text = configuration(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN, 262144)
+def test_connections_to_the_gateways_own_addresses_are_not_replicated() -> None:
+    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144)
     ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
     assert ignored
     assert {line.strip() for line in ignored[1].splitlines()} == {
@@ -112,13 +117,13 @@ def test_what_ends_at_the_gateway_itself_does_not_move() -> None:
         {"program": "conntrackd"},
     ],
 )
-def test_nothing_else_can_be_written_into_it(changes: dict[str, Any]) -> None:
+def test_conntrackd_configuration_rejects_unsafe_values(changes: dict[str, Any]) -> None:
     with pytest.raises(ClusterError):
-        ConntrackConfig.parsed(setup(Path("/state/c"), **changes))
+        ConntrackConfig.parse(setup(Path("/state/c"), **changes))
 
 
 def test_conntrackds_port_is_open_to_the_other_gateway_on_its_cable_only() -> None:
-    lines = [line.strip() for line in rules(ConntrackConfig.parsed(setup(Path("/state/c"))), OWN).splitlines()]
+    lines = [line.strip() for line in rules(ConntrackConfig.parse(setup(Path("/state/c"))), OWN).splitlines()]
     at = lines.index("udp dport 3780 fib daddr type local drop")
     assert lines[at - 2 : at] == [
         'iifname "sync0" ip saddr 10.99.0.2 ip daddr 10.99.0.1 udp dport 3780 accept',
@@ -126,21 +131,21 @@ def test_conntrackds_port_is_open_to_the_other_gateway_on_its_cable_only() -> No
     ]
 
 
-def test_packets_are_not_held_back_for_ever() -> None:
-    assert "timeout 15s" in holding(True)
-    assert holding(False) == "flush set inet hsmx_conntrack held\n"
+def test_packet_hold_has_a_timeout() -> None:
+    assert "timeout 15s" in hold_commands(True)
+    assert hold_commands(False) == "flush set inet hsmx_conntrack held\n"
 
 
 def test_the_connections_are_counted() -> None:
-    assert entries(STATISTICS) == {"own": 17, "peer": 4}
-    assert entries("") == {}
+    assert parse_entry_counts(STATISTICS) == {"own": 17, "peer": 4}
+    assert parse_entry_counts("") == {}
 
 
 # -- states ---------------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def generated(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """What nft is told; nothing of this machine is touched."""
     lines: list[str] = []
     run = nftables.run
@@ -159,7 +164,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
-def tracking(told: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
+def tracking(generated: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
     """A participant whose time limits do not run out on a starved machine."""
     for limit in ("_READY_S", "_MAX_HELD_S", "_COMMIT_WAITED_S"):
         monkeypatch.setattr(conntrack, limit, 600.0)
@@ -187,7 +192,7 @@ def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; ex
     return str(program)
 
 
-def asked(directory: Path) -> list[str]:
+def commands_received(directory: Path) -> list[str]:
     """Return the commands since the last call. Their file is only read: a command may be adding to it."""
     path = directory / "asked"
     mark = directory / "asked before"
@@ -197,7 +202,7 @@ def asked(directory: Path) -> list[str]:
     return lines[before:]
 
 
-def ticked(tracking: ConnectionTracking, done: Callable[[], bool], from_s: float = 0.0) -> float:
+def tick_until(tracking: ConnectionTracking, done: Callable[[], bool], from_s: float = 0.0) -> float:
     """Tick at a pace of half a second by the participant's clock until something is so; return the time there."""
     now_s = count(from_s, 0.5)
 
@@ -213,106 +218,112 @@ def running(tracking: ConnectionTracking) -> bool:
     return tracking.status()["state"] == "running"
 
 
-def test_it_is_led_through_both_roles(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+def test_conntrackd_gets_the_commands_of_each_role_change(
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     tracking.after_passive()
-    ticked(tracking, lambda: running(tracking))
-    assert asked(tmp_path)[:2] == ["-t", "-n"]
-    assert told[-1] == holding(True)
+    tick_until(tracking, lambda: running(tracking))
+    assert commands_received(tmp_path)[:2] == ["-t", "-n"]
+    assert generated[-1] == hold_commands(True)
     assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
     tracking.tick(1000)
     assert tracking.status()["entries"] == {"own": 17, "peer": 4}
     assert not tracking.status()["active"]
-    asked(tmp_path)
+    commands_received(tmp_path)
 
     tracking.before_active()
     tracking.after_active()
-    assert asked(tmp_path) == ["-c", "-f", "-R", "-B"]
-    assert told[-1] == holding(False)
-    shown = tracking.status()
-    assert shown["last_commit"]["took_ms"] > 0
-    assert shown["last_commit"]["entries"] == 4
-    assert shown["active"]
+    assert commands_received(tmp_path) == ["-c", "-f", "-R", "-B"]
+    assert generated[-1] == hold_commands(False)
+    status = tracking.status()
+    assert status["last_commit"]["took_ms"] > 0
+    assert status["last_commit"]["entries"] == 4
+    assert status["active"]
 
     tracking.before_passive()
-    assert asked(tmp_path) == ["-f internal"]
+    assert commands_received(tmp_path) == ["-f internal"]
     tracking.after_passive()
-    assert asked(tmp_path) == ["-t", "-n"]
-    assert told[-1] == holding(True)
+    assert commands_received(tmp_path) == ["-t", "-n"]
+    assert generated[-1] == hold_commands(True)
 
 
-def test_a_look_amid_a_commit_lets_nothing_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+def test_poll_during_a_commit_releases_no_packets(
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     (tmp_path / "slow").touch()
-    told.clear()
+    generated.clear()
     tracking.before_active()
     tracking.tick(1000)
-    assert told == []
+    assert generated == []
     (tmp_path / "slow").unlink()
     tracking.after_active()
-    assert told == [holding(False)]
+    assert generated == [hold_commands(False)]
 
 
-def test_what_comes_behind_does_not_wait_for_a_long_commit(
+def test_later_participants_do_not_wait_for_a_long_commit(
     tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Services do; the other gateway is told of all once everything is committed."""
-    monkeypatch.setattr(conntrack, "_COMMIT_WAITED_S", 0.01)
+    monkeypatch.setattr(conntrack, "_COMMIT_WAIT_TIMEOUT_S", 0.01)
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = ticked(tracking, lambda: running(tracking))
+    now_s = tick_until(tracking, lambda: running(tracking))
     (tmp_path / "slow").touch()
-    asked(tmp_path)
+    commands_received(tmp_path)
     tracking.before_active()
     tracking.after_active()
     tracking.tick(now_s)
-    assert asked(tmp_path) == []
+    assert commands_received(tmp_path) == []
     (tmp_path / "slow").unlink()
-    found: list[str] = []
-    ticked(tracking, lambda: bool(found.extend(asked(tmp_path)) or "-B" in found), now_s)
-    assert found[:4] == ["-c", "-f", "-R", "-B"]
+    recorded_calls: list[str] = []
+    tick_until(
+        tracking, lambda: bool(recorded_calls.extend(commands_received(tmp_path)) or "-B" in recorded_calls), now_s
+    )
+    assert recorded_calls[:4] == ["-c", "-f", "-R", "-B"]
 
 
-def test_a_new_address_of_its_own_is_held_back_no_longer(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+def test_packets_to_a_new_own_address_are_not_held_back(
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     tracking.after_passive()
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
     tracking.tick(1000)
-    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in told)
-    assert told[-1] == holding(True)
-    told.clear()
+    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in generated)
+    assert generated[-1] == hold_commands(True)
+    generated.clear()
     tracking.tick(2000)
-    assert told == [holding(True)]
+    assert generated == [hold_commands(True)]
 
 
 def test_after_a_failed_hand_over_nothing_is_committed(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     tracking.before_active()
     tracking.after_active()
     tracking.before_passive()
-    asked(tmp_path)
+    commands_received(tmp_path)
     tracking.before_active()
     tracking.after_active()
-    assert asked(tmp_path) == ["-f", "-R", "-B"]
+    assert commands_received(tmp_path) == ["-f", "-R", "-B"]
 
 
 def test_flushed_packet_rules_come_back(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     recorded = nftables.run
     lost = [True]
 
     def flushed(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
-        if argv[0] == "nft" and stdin == holding(True) and lost:
+        if argv[0] == "nft" and stdin == hold_commands(True) and lost:
             raise ClusterError("no such table")
         if "chain unknown_connections" in stdin:
             lost.clear()
@@ -321,17 +332,17 @@ def test_flushed_packet_rules_come_back(
     monkeypatch.setattr(nftables, "run", flushed)
     tracking.tick(2000)
     assert not lost
-    assert told[-1] == holding(True)
+    assert generated[-1] == hold_commands(True)
     assert running(tracking)
     assert not tracking.status()["problem"]
 
 
 def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The kernel does that for packet rules, without any right of the agent's to load modules."""
     maximum = tmp_path / "nf_conntrack_max"
-    monkeypatch.setattr(conntrack, "_MAXIMUM", maximum)
+    monkeypatch.setattr(conntrack, "_CONNTRACK_MAX", maximum)
     recorded = nftables.run
 
     def loading(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
@@ -341,24 +352,26 @@ def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
 
     monkeypatch.setattr(nftables, "run", loading)
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     assert "HashLimit 131072" in (tmp_path / "c" / "conntrackd.conf").read_text()
 
 
-def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
+def test_kernel_without_connection_tracking_is_reported_once_with_a_remedy(
     tmp_path: Path,
     tracking: ConnectionTracking,
-    told: list[str],
+    generated: list[str],
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level("INFO")
-    monkeypatch.setattr(conntrack, "_MAXIMUM", tmp_path / "nf_conntrack_max")
+    monkeypatch.setattr(conntrack, "_CONNTRACK_MAX", tmp_path / "nf_conntrack_max")
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     for now_s in range(0, 1000, 10):
         tracking.tick(now_s)
     tracking.configure({})
-    assert told[-1] == "table inet hsmx_conntrack { }\ndelete table inet hsmx_conntrack\n", "nothing is left behind"
+    assert generated[-1] == "table inet hsmx_conntrack { }\ndelete table inet hsmx_conntrack\n", (
+        "nothing is left behind"
+    )
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
     for now_s in range(1000, 2000, 10):
         tracking.tick(now_s)
@@ -368,8 +381,8 @@ def test_a_kernel_without_connection_tracking_is_said_once_with_a_remedy(
     assert caplog.messages == ["conntrackd is not running: the kernel does not track connections"]
 
 
-def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+def test_crashing_conntrackd_restarts_with_back_off_and_raises_an_alarm(
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
 ) -> None:
     line = "[Thu Dec 24 19:21:07 2026] (pid=$$) [ERROR] no such kernel"
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path, f'echo "{line}"; exit 1')))
@@ -380,17 +393,17 @@ def test_what_ends_at_once_is_started_ever_more_rarely_and_is_an_alarm(
             began.append(now_s)
             tracking._process.wait(10 * STARVED)  # the next tick notices it
     assert [later - earlier - 1 for earlier, later in pairwise(began)] == [1, 2, 4, 8]
-    shown = tracking.status()
-    assert shown["state"] == "down"
-    assert shown["problem"] == "no such kernel"
-    assert [alarm["key"] for alarm in shown["alarms"]] == ["conntrack"]
+    status = tracking.status()
+    assert status["state"] == "down"
+    assert status["problem"] == "no such kernel"
+    assert [alarm["key"] for alarm in status["alarms"]] == ["conntrack"]
 
 
-def test_a_silent_agent_ends_what_is_told_at_once_and_it_comes_back(
-    tmp_path: Path, tracking: ConnectionTracking, told: list[str]
+def test_emergency_stop_kills_conntrackd_and_it_restarts_later(
+    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = ticked(tracking, lambda: running(tracking))
+    now_s = tick_until(tracking, lambda: running(tracking))
     tracking.before_active()
     tracking.after_active()
     tracking.stop_now()
@@ -400,18 +413,18 @@ def test_a_silent_agent_ends_what_is_told_at_once_and_it_comes_back(
     for later_s in (0.5, 1.0, 2.4):
         tracking.tick(now_s + later_s)
         assert tracking._process is None, "with its address the kernel ends connections: nobody must hear of that"
-    ticked(tracking, lambda: running(tracking), now_s + 2.5)
+    tick_until(tracking, lambda: running(tracking), now_s + 2.5)
     assert not tracking.status()["alarms"]
 
 
-def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionTracking, told: list[str]) -> None:
+def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionTracking, generated: list[str]) -> None:
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    ticked(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: running(tracking))
     (tmp_path / "fails-c").touch()
-    told.clear()
+    generated.clear()
     tracking.before_active()
     tracking.after_active()
-    assert told == [holding(False)]
+    assert generated == [hold_commands(False)]
     assert tracking.status()["last_commit"] is None
 
 
@@ -429,10 +442,10 @@ Look = Callable[[int, int], tuple[bool, list[str]]]
 
 
 @pytest.fixture
-def look(tmp_path: Path, tracking: ConnectionTracking) -> Look:
+def poll(tmp_path: Path, tracking: ConnectionTracking) -> Look:
     """Lets it look after so many messages on the sync link and probes on the backup link, counted from the start."""
     tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = count(ticked(tracking, lambda: running(tracking)), 5)
+    now_s = count(tick_until(tracking, lambda: running(tracking)), 5)
 
     def after(messages: int, probes: int) -> tuple[bool, list[str]]:
         text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)
@@ -443,44 +456,44 @@ def look(tmp_path: Path, tracking: ConnectionTracking) -> Look:
     return after
 
 
-def test_a_late_probe_is_no_silence_but_a_missing_one_is(look: Look) -> None:
-    assert look(5, 1) == look(10, 1) == look(15, 3) == look(20, 3) == (True, [])
-    assert look(25, 3) == (True, ["backup0.7"])
+def test_link_counts_as_silent_after_a_missing_probe_but_not_a_late_one(poll: Look) -> None:
+    assert poll(5, 1) == poll(10, 1) == poll(15, 3) == poll(20, 3) == (True, [])
+    assert poll(25, 3) == (True, ["backup0.7"])
 
 
-def test_a_silence_keeps_the_known_connections_and_all_are_asked_for_after_it(
-    tmp_path: Path, tracking: ConnectionTracking, look: Look
+def test_silent_link_keeps_known_connections_and_resyncs_afterwards(
+    tmp_path: Path, tracking: ConnectionTracking, poll: Look
 ) -> None:
     process = tracking._process
     for probes in (1, 2, 2):  # the other gateway went just after a probe
-        look(5, probes)
-    assert look(5, 2) == (False, ["sync0", "backup0.7"])
+        poll(5, probes)
+    assert poll(5, 2) == (False, ["sync0", "backup0.7"])
     assert tracking._process is process
-    asked(tmp_path)
-    assert look(6, 3) == (True, [])
-    assert "-n" in asked(tmp_path)
+    commands_received(tmp_path)
+    assert poll(6, 3) == (True, [])
+    assert "-n" in commands_received(tmp_path)
 
 
-def test_it_changes_to_the_link_on_which_probes_arrive(tmp_path: Path, look: Look) -> None:
+def test_conntrackd_switches_to_the_link_on_which_probes_arrive(tmp_path: Path, poll: Look) -> None:
     for probes in (1, 2, 3):
-        look(5, probes)
+        poll(5, probes)
     assert "UDP Default {\n\t\tIPv6_address fd00:98::1" in (tmp_path / "c" / "conntrackd.conf").read_text()
 
 
-def test_one_that_does_not_answer_is_started_again(tmp_path: Path, tracking: ConnectionTracking, look: Look) -> None:
+def test_unresponsive_conntrackd_is_restarted(tmp_path: Path, tracking: ConnectionTracking, poll: Look) -> None:
     process = tracking._process
     (tmp_path / "fails-s").touch()
     with pytest.raises(ClusterError, match="conntrackd does not answer"):
-        look(5, 1)
+        poll(5, 1)
     (tmp_path / "fails-s").unlink()
-    ticked(tracking, lambda: tracking._process is not process and running(tracking), 5000)
+    tick_until(tracking, lambda: tracking._process is not process and running(tracking), 5000)
 
 
 def test_a_kernel_that_reports_no_connections_is_an_alarm(
-    tmp_path: Path, tracking: ConnectionTracking, look: Look, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, tracking: ConnectionTracking, poll: Look, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(conntrack, "_EVENTS", tmp_path / "events")
     for value, keys in (("0\n", ["conntrack_events"]), ("2\n", [])):
         (tmp_path / "events").write_text(value)
-        look(5, 1)
+        poll(5, 1)
         assert [alarm["key"] for alarm in tracking.status()["alarms"]] == keys

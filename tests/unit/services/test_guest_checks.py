@@ -1,4 +1,4 @@
-"""Guest checks: how they are stated, and when their findings move the role. And kernel state that is refreshed."""
+"""Guest checks: their declaration, and when their results cause a failover. Also the refresh of services."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Gateway:
         self.is_outdated = False
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # to those who come through the wire
-        self.watch = guest_monitor.GuestMonitor(ServicesConfig(guest_checks=pair.checks), self, self, self.rows)  # type: ignore[arg-type]
+        self.monitor = guest_monitor.GuestMonitor(ServicesConfig(guest_checks=pair.checks), self, self, self.rows)  # type: ignore[arg-type]
 
     def rows(self) -> list[dict[str, Any]]:
         def finding(name: str, bad: set[str]) -> dict[str, Any]:
@@ -47,20 +47,20 @@ class Gateway:
         missed = active.broken | (set() if self is active else active.closed)
         return [
             {
-                "name": one.name,
-                "port": one.port,
+                "name": check.name,
+                "port": check.port,
                 "address": "192.0.2.100",
                 "active": self is active,
-                "served": finding(one.name, missed),
-                "standby": finding(one.name, self.broken & {"portal", "dns"}),
+                "served": finding(check.name, missed),
+                "standby": finding(check.name, self.broken & {"portal", "dns"}),
             }
-            for one in CHECKS
+            for check in CHECKS
         ]
 
     def send(self, request: Any) -> Any:
         if self.pair.passive.is_outdated:
             raise RequestRefused("The other gateway does not understand the request.")
-        return deliver(self.pair.passive.watch, request)
+        return deliver(self.pair.passive.monitor, request)
 
     def snapshot(self) -> dict[str, Any]:
         return {"peer": {"role": "passive"}}
@@ -85,7 +85,7 @@ class Pair:
         for _ in range(seconds):
             self.now += 1
             for gateway in (self.active, self.passive):
-                gateway.watch.look()
+                gateway.monitor.poll()
         return self.moves
 
 
@@ -95,12 +95,12 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
 
 
 @pytest.fixture
-def trying(monkeypatch: pytest.MonkeyPatch) -> Pair:
+def eager_pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return Pair(monkeypatch, moves_role=True)
 
 
 @pytest.mark.parametrize(
-    ("here", "there", "moves", "said"),
+    ("active_faults", "passive_faults", "moves", "expected"),
     [
         ("portal", "", 1, ""),
         ("dns", "", 1, ""),
@@ -115,27 +115,30 @@ def trying(monkeypatch: pytest.MonkeyPatch) -> Pair:
         ("portal", "dns", 0, "fails the check dns"),
     ],
 )
-def test_the_role_moves_only_on_evidence(pair: Pair, here: str, there: str, moves: int, said: str) -> None:
-    pair.active.broken = set(here.split())
-    pair.passive.broken = set(there.split())
+def test_the_role_moves_only_on_evidence(
+    pair: Pair, active_faults: str, passive_faults: str, moves: int, expected: str
+) -> None:
+    pair.active.broken = set(active_faults.split())
+    pair.passive.broken = set(passive_faults.split())
     assert pair.moves_after(2000) == moves
     assert [
-        (one.severity, said in one.remedy, "fail over manually" in one.remedy) for one in pair.active.watch.alarms()
-    ] == [("critical", True, True)] * bool(said)
+        (alarm.severity, expected in alarm.remedy, "fail over manually" in alarm.remedy)
+        for alarm in pair.active.monitor.alarms()
+    ] == [("critical", True, True)] * bool(expected)
 
 
 @pytest.mark.parametrize("check", ["portal", "dns"])
-def test_a_common_fault_that_no_self_test_finds_moves_nothing(pair: Pair, check: str) -> None:
+def test_common_fault_that_no_self_test_finds_causes_no_failover(pair: Pair, check: str) -> None:
     pair.active.closed = pair.passive.closed = {check}
     assert pair.moves_after(2000) == 0
-    assert ["both gateways pass" in one.remedy for one in pair.active.watch.alarms()] == [True]
+    assert ["both gateways pass" in alarm.remedy for alarm in pair.active.monitor.alarms()] == [True]
 
 
 def test_a_check_may_only_raise_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(monkeypatch, moves_role=False)
     pair.active.broken = {"dns"}
     assert pair.moves_after(100) == 0
-    assert "only raises an alarm" in next(pair.active.watch.alarms()).remedy
+    assert "only raises an alarm" in next(pair.active.monitor.alarms()).remedy
 
 
 def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -144,13 +147,13 @@ def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.
             raise NotServed("It names another router.")
 
     monkeypatch.setattr(guest_checks, "dhcp", dhcp)
-    monkeypatch.setattr(guest_checks._Asker, "_repeat", lambda *_: None)
-    asker = guest_checks._Asker(
+    monkeypatch.setattr(guest_checks._Prober, "_repeat", lambda *_: None)
+    prober = guest_checks._Prober(
         True, {}, set(), GuestCheckTarget(GuestCheck("dhcp", "lan0"), "10.20.0.1", "lan0", "10.0.0.100")
     )
     states = []
     for routers in (["10.0.0.100"], [], ["10.20.0.1"], ["10.0.0.100"]):  # noqa: B007
-        states.append(asker._as_guest().state)
+        states.append(prober._probe_as_guest().state)
     assert states == ["good", "doubtful", "good", "doubtful"]
 
 
@@ -158,10 +161,10 @@ def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.
 def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def wait_for(state: str) -> str:
         deadline = time.monotonic() + 60
-        while (found := checks.status()["checks"][0]["standby"])["state"] != state:
-            assert time.monotonic() < deadline, found
+        while (standby := checks.status()["checks"][0]["standby"])["state"] != state:
+            assert time.monotonic() < deadline, standby
             time.sleep(0.02)
-        return str(found["problem"])
+        return str(standby["problem"])
 
     monkeypatch.setattr(guest_checks, "GRACE_S", 0.0)
     monkeypatch.setattr(guest_checks, "dhcp", lambda *_: None)
@@ -179,7 +182,7 @@ def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pyte
 
 
 @pytest.mark.parametrize(
-    ("here", "there", "moves", "said"),
+    ("active_faults", "passive_faults", "moves", "expected"),
     [
         ("portal", "", 1, ""),
         ("dhcp", "", 1, ""),
@@ -192,52 +195,54 @@ def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pyte
         ("portal", "dhcp", 1, "fails the check portal"),
     ],
 )
-def test_one_failover_is_tried_if_the_check_says_so(trying: Pair, here: str, there: str, moves: int, said: str) -> None:
-    trying.active.broken = set(here.split())
-    trying.passive.broken = set(there.split())
-    assert trying.moves_after(2000) == moves
-    assert [said in one.remedy for one in trying.active.watch.alarms()] == [True] * bool(said)
+def test_one_failover_is_tried_if_the_check_says_so(
+    eager_pair: Pair, active_faults: str, passive_faults: str, moves: int, expected: str
+) -> None:
+    eager_pair.active.broken = set(active_faults.split())
+    eager_pair.passive.broken = set(passive_faults.split())
+    assert eager_pair.moves_after(2000) == moves
+    assert [expected in alarm.remedy for alarm in eager_pair.active.monitor.alarms()] == [True] * bool(expected)
 
 
-def test_a_common_fault_may_come_and_go_on_one_gateway_first(pair: Pair) -> None:
+def test_common_fault_seen_first_on_one_gateway_causes_no_failover(pair: Pair) -> None:
     for gateway in (pair.active, pair.passive, pair.passive, pair.active):
         gateway.broken ^= {"portal"}
         assert pair.moves_after(10) == 0
 
 
-def test_what_the_passive_gateway_missed_while_the_agent_restarted_is_no_alarm(pair: Pair) -> None:
+def test_failures_during_an_agent_restart_raise_no_alarm(pair: Pair) -> None:
     pair.active.closed = {"dhcp"}
     assert pair.moves_after(9) == 0
-    assert not list(pair.active.watch.alarms())
+    assert not list(pair.active.monitor.alarms())
 
 
-def test_two_different_faults_are_not_traded_to_and_fro(trying: Pair) -> None:
-    trying.active.closed = {"portal"}
-    trying.passive.broken = {"dhcp"}
-    assert trying.moves_after(2000) == 1
+def test_different_faults_on_both_gateways_cause_only_one_failover(eager_pair: Pair) -> None:
+    eager_pair.active.closed = {"portal"}
+    eager_pair.passive.broken = {"dhcp"}
+    assert eager_pair.moves_after(2000) == 1
 
 
-def test_what_only_the_passive_gateway_sees_counts(trying: Pair) -> None:
-    trying.active.closed = trying.passive.closed = {"portal"}
-    assert trying.moves_after(2000) == 1
+def test_fault_seen_only_by_the_passive_gateway_causes_a_failover(eager_pair: Pair) -> None:
+    eager_pair.active.closed = eager_pair.passive.closed = {"portal"}
+    assert eager_pair.moves_after(2000) == 1
 
 
 @pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5), ("dns", 5)])
-def test_a_gateway_gets_another_try(trying: Pair, check: str, after_s: int) -> None:
+def test_gateway_that_failed_a_check_can_become_active_again(eager_pair: Pair, check: str, after_s: int) -> None:
     for moves in (1, 2):
-        trying.active.broken = {check}
-        assert trying.moves_after(60) == moves
-        trying.passive.broken = set()
-        trying.moves_after(after_s)
+        eager_pair.active.broken = {check}
+        assert eager_pair.moves_after(60) == moves
+        eager_pair.passive.broken = set()
+        eager_pair.moves_after(after_s)
 
 
-def test_an_older_partner_is_no_alarm_and_is_not_given_the_role(pair: Pair) -> None:
+def test_older_peer_causes_neither_alarm_nor_failover(pair: Pair) -> None:
     pair.passive.is_outdated = True
     assert pair.moves_after(60) == 0
-    assert not list(pair.active.watch.alarms())
+    assert not list(pair.active.monitor.alarms())
     pair.active.broken = {"dhcp"}
     assert pair.moves_after(60) == 0
-    assert len(list(pair.active.watch.alarms())) == 1
+    assert len(list(pair.active.monitor.alarms())) == 1
 
 
 def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
@@ -248,13 +253,13 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
         finding = guest_checks.ProbeState(since=since)
         states = []
         for probe in (failing, failing, lambda: None, failing, failing, failing):
-            finding.take(probe)
+            finding.run(probe)
             states.append(finding.state)
         assert states == ["doubtful", "doubtful", "good", "doubtful", "doubtful", last]
 
 
 @pytest.mark.parametrize(
-    ("told", "words"),
+    ("declaration", "expected"),
     [
         ({}, "kind is missing"),
         ({"kind": ["dns"]}, "kind must not"),
@@ -268,15 +273,15 @@ def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
         *(({"kind": "uplink", "ask": ask}, "ask") for ask in (" ", "a.example:80", "192.0.2.1", "[2001:db8::1]:80")),
     ],
 )
-def test_what_cannot_work_is_refused_by_its_field(told: dict[str, Any], words: str) -> None:
-    with pytest.raises(ConfigError, match=words):
-        guest_check_from({"port": "lan0", **told})
+def test_invalid_guest_check_is_refused_with_the_field_name(declaration: dict[str, Any], expected: str) -> None:
+    with pytest.raises(ConfigError, match=expected):
+        guest_check_from({"port": "lan0", **declaration})
 
 
-def test_kernel_state_is_refreshed_before_the_addresses_until_that_works_and_is_never_removed(tmp_path: Path) -> None:
+def test_refresh_is_retried_until_it_succeeds_and_its_state_is_never_removed(tmp_path: Path) -> None:
     table = tmp_path / "table"
     services = FirmwareServices()
-    stated = {
+    declaration = {
         "name": "set",
         "start": ["/bin/true"],
         "status": ["/bin/true"],
@@ -285,8 +290,8 @@ def test_kernel_state_is_refreshed_before_the_addresses_until_that_works_and_is_
         "limit_s": 60,
     }
     with pytest.raises(ConfigError, match="both"):
-        service_from(stated)
-    services.configure({"owner": str(tmp_path), "services": [{**stated, "runs_on": "both"}]})
+        service_from(declaration)
+    services.configure({"owner": str(tmp_path), "services": [{**declaration, "runs_on": "both"}]})
     services.before_active()
     assert "could not be refreshed" in services.status()["alarms"][0]["text"]
     table.mkdir()

@@ -1,4 +1,4 @@
-"""Services, hooks and checks that misbehave: they take nothing along, and nothing grows without bound."""
+"""Services, hooks and checks that misbehave affect no others, and nothing grows without bound."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.orchestrator import Orchestrator
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.services.worker import ServicesWorker
-from tests.unit.services.test_order import Noting
+from tests.unit.services.test_order import LoggingParticipant
 from tests.unit.services.test_services import SLEEP, processes
 from tests.waiting import within
 
@@ -46,7 +46,7 @@ def services(tmp_path: Path) -> Iterator[FirmwareServices]:
 # Programs ---------------------------------------------------------------------------------------------------
 
 
-def test_what_a_program_prints_takes_no_more_than_so_much_memory(tmp_path: Path) -> None:
+def test_captured_output_is_limited_in_size(tmp_path: Path) -> None:
     done = tmp_path / "done"
     program = Program(["/bin/sh", "-c", f"yes no good | head -c 9000000; touch {done}; sleep 3600"], str(tmp_path))
     assert within(60, done.exists)
@@ -56,7 +56,7 @@ def test_what_a_program_prints_takes_no_more_than_so_much_memory(tmp_path: Path)
         program.succeed(0)
 
 
-def test_of_megabytes_a_short_line_is_told() -> None:
+def test_error_quotes_only_a_short_line_of_large_output() -> None:
     for printed in ("yes 'no good' | head -c 3000000", "head -c 3000000 /dev/zero", "printf 'x%.0s' $(seq 9000)"):
         with pytest.raises(CommandFailed) as caught:
             Program(["/bin/sh", "-c", f"{printed} 2>/dev/null; exit 3"], "").succeed(60)
@@ -65,7 +65,7 @@ def test_of_megabytes_a_short_line_is_told() -> None:
 
 
 @pytest.mark.parametrize("part", ["\ud800", "a\0b"])
-def test_a_text_that_can_be_no_argument_is_refused_or_fails_in_words(part: str) -> None:
+def test_invalid_argument_text_is_refused_or_fails_with_a_message(part: str) -> None:
     with pytest.raises(ConfigError, match="list of strings"):
         service_from({"name": "x", "run": ["/bin/echo", part]})
     with pytest.raises(CommandFailed, match="cannot be started"):
@@ -75,7 +75,7 @@ def test_a_text_that_can_be_no_argument_is_refused_or_fails_in_words(part: str) 
 
 
 @pytest.mark.parametrize("unit", [5, ["a.service"], {}, True])
-def test_a_unit_that_is_no_text_is_named(unit: Any) -> None:
+def test_unit_that_is_not_a_string_is_refused(unit: Any) -> None:
     if unit:
         with pytest.raises(ConfigError, match="unit must be a string"):
             service_from({"name": "x", "unit": unit})
@@ -96,15 +96,15 @@ def test_a_key_of_a_wrong_type_is_named(key: str, value: Any) -> None:
 # Services ---------------------------------------------------------------------------------------------------
 
 
-def test_one_that_cannot_be_told_to_stop_hinders_no_other(
+def test_failing_stop_command_does_not_block_other_services(
     services: FirmwareServices, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No process can be made, as when a service has forked without end."""
-    stated = [
+    declarations = [
         {"name": "loop", "run": SLEEP},
         {"name": "x", "start": ["/bin/true"], "stop": ["/bin/true"], "status": ["/bin/true"]},
     ]
-    services.configure({"owner": str(tmp_path), "services": stated})
+    services.configure({"owner": str(tmp_path), "services": declarations})
 
     def none(*_arguments: Any, **_options: Any) -> Program:
         raise CommandFailed("/bin/true cannot be started: Resource temporarily unavailable.")
@@ -123,14 +123,12 @@ def test_one_that_cannot_be_told_to_stop_hinders_no_other(
         services.tick(boot_time_s())
 
 
-def test_one_that_goes_to_the_background_is_not_there_once_more_each_time(
-    services: FirmwareServices, tmp_path: Path
-) -> None:
+def test_daemonising_service_does_not_multiply_on_restart(services: FirmwareServices, tmp_path: Path) -> None:
     starts = tmp_path / "starts"
     forks = ["/bin/sh", "-c", f"setsid sleep 3600 & echo >> {starts}; exit 0"]
     services.configure({"owner": str(tmp_path), "services": [{"name": "forks", "run": forks}]})
     services.after_active()
-    [managed] = services._all
+    [managed] = services._services
     for at in range(1, 9):
         assert within(10, lambda: managed.program is None or managed.program.code() is not None)
         services.tick(boot_time_s() + 100 * at)
@@ -140,39 +138,41 @@ def test_one_that_goes_to_the_background_is_not_there_once_more_each_time(
     assert within(10, lambda: not processes(f"{tmp_path}:forks"))
 
 
-def test_a_participant_that_breaks_has_the_others_set_up_once() -> None:
-    class Broken(Noting):
+def test_failing_participant_does_not_make_others_reconfigure() -> None:
+    class Broken(LoggingParticipant):
         def configure(self, setup: Any) -> None:
             raise PermissionError(13, "permission was denied")
 
     log: list[str] = []
-    conductor = Orchestrator([Broken("first", log), Noting("second", log)], lambda *_: None, lambda *_: None)
+    orchestrator = Orchestrator(
+        [Broken("first", log), LoggingParticipant("second", log)], lambda *_: None, lambda *_: None
+    )
     for _ in range(2):
         with pytest.raises(ClusterError, match="permission was denied"):
-            conductor.configure({"first": {"a": 1}, "second": {"b": 2}})
+            orchestrator.configure({"first": {"a": 1}, "second": {"b": 2}})
     assert [line for line in log if "configure" in line] == ["second configure {'b': 2}"]
 
 
-def test_what_fails_in_ever_other_words_floods_no_events() -> None:
-    class Prompt:
-        told: ClassVar[list[dict[str, Any]]] = []
+def test_repeated_tick_failures_send_one_event() -> None:
+    class FakeSocket:
+        messages: ClassVar[list[dict[str, Any]]] = []
 
         def write(self, message: dict[str, Any]) -> None:
             if message.get("participant") == "x":
-                self.told.append(message)
+                self.messages.append(message)
 
-    process = ServicesWorker(Prompt(), Prompt(), [], Transition())  # type: ignore[arg-type]
+    process = ServicesWorker(FakeSocket(), FakeSocket(), [], Transition())  # type: ignore[arg-type]
     for at in range(100):
-        process._failed("x", "tick", ClusterError(f"It failed at {at}."))
-    assert [one["error"]["message"] for one in Prompt.told] == ["It failed at 0."]
-    process._failed("x", "after_active", ClusterError("It failed at a change."))
-    assert len(Prompt.told) == 2, "changes of the role are always told"
+        process._report_failure("x", "tick", ClusterError(f"It failed at {at}."))
+    assert [item["error"]["message"] for item in FakeSocket.messages] == ["It failed at 0."]
+    process._report_failure("x", "after_active", ClusterError("It failed at a change."))
+    assert len(FakeSocket.messages) == 2, "changes of the role are always told"
 
 
 # Callables of the app ---------------------------------------------------------------------------------------
 
 
-def test_what_is_no_answer_is_passed_over() -> None:
+def test_malformed_runner_replies_are_ignored() -> None:
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
@@ -197,7 +197,7 @@ def test_what_is_no_answer_is_passed_over() -> None:
     assert not reader.is_alive()
 
 
-def test_the_end_of_a_process_that_has_not_read_everything_is_seen() -> None:
+def test_runner_exit_with_unread_requests_is_detected() -> None:
     """The connection is reset then, not only closed."""
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -211,7 +211,7 @@ def test_the_end_of_a_process_that_has_not_read_everything_is_seen() -> None:
         runner.call(0, 20.0, None)
 
 
-def test_a_call_whose_process_has_ended_says_nothing_of_the_callable() -> None:
+def test_call_to_an_exited_runner_raises_app_not_loaded() -> None:
     """What it has forked keeps the connection open."""
     runner = Runner()
     runner._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -221,47 +221,46 @@ def test_a_call_whose_process_has_ended_says_nothing_of_the_callable() -> None:
         runner.call(0, 0.0, None)
 
 
-def test_nobody_waits_while_it_is_looked_for_what_a_process_left_behind(
+def test_calls_do_not_wait_for_the_search_for_leftover_processes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looking = threading.Event()
     looked = threading.Event()
     runner = Runner()
-    runner.use("hooks", ("/bin/true",), str(tmp_path))
-    runner.keep()
+    runner.set_user("hooks", ("/bin/true",), str(tmp_path))
+    runner.ensure_running()
     assert runner._program is not None
     runner._program.wait(20)
     monkeypatch.setattr(hooks, "end_left_behind", lambda mark: looking.set() or looked.wait(10))
-    keeper = threading.Thread(target=runner.keep, daemon=True)
+    keeper = threading.Thread(target=runner.ensure_running, daemon=True)
     keeper.start()
     assert looking.wait(20)
     with pytest.raises(AppNotLoaded):
         runner.call(0, 20.0, None)
-    runner.keep()
-    assert keeper.is_alive() and runner._program is None, "nor is a new one started, which would be ended, too"
+    runner.ensure_running()
+    assert keeper.is_alive()
+    assert runner._program is None, "nor is a new one started, which would be ended, too"
     looked.set()
     keeper.join(20)
-    runner.use("hooks", (), str(tmp_path))
+    runner.set_user("hooks", (), str(tmp_path))
 
 
-def test_an_app_that_cannot_be_loaded_is_loaded_ever_more_rarely(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_runner_that_fails_to_load_restarts_with_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     now = [1000.0]
     starts = tmp_path / "starts"
     monkeypatch.setattr(hooks, "boot_time_s", lambda: now[0])
     runner = Runner()
-    runner.use("hooks", ("/bin/sh", "-c", f"echo >> {starts}"), str(tmp_path))
+    runner.set_user("hooks", ("/bin/sh", "-c", f"echo >> {starts}"), str(tmp_path))
     for _ in range(3600):
-        runner.keep()
+        runner.ensure_running()
         if runner._program is not None:
             runner._program.wait(60)
         now[0] += 1
-    runner.use("hooks", (), str(tmp_path))
+    runner.set_user("hooks", (), str(tmp_path))
     assert 20 <= len(starts.read_text()) <= 30, "in an hour"
 
 
-def test_a_process_that_reads_nothing_any_more_keeps_nobody_waiting() -> None:
+def test_call_times_out_when_the_runner_stops_reading() -> None:
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
@@ -272,7 +271,7 @@ def test_a_process_that_reads_nothing_any_more_keeps_nobody_waiting() -> None:
         runner.call(0, 0.0, None)
 
 
-def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) -> None:
+def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(tmp_path: Path) -> None:
     app = tmp_path / "hooked.py"
     app.write_text(
         "import os, signal, sys, time\nfrom flask import Flask\nfrom flask_hsmx_cluster import HSMXCluster\n"
@@ -290,7 +289,7 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
     names = ("forks", "frees", "closes", "exits", "odd", "prints")
-    stated = [
+    declarations = [
         {
             "name": name,
             "step": "after_active",
@@ -301,13 +300,13 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
         for number, name in enumerate(names)
     ]
     hooks = Hooks(Transition("because", 7), Runner())
-    hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
+    hooks.configure({"owner": str(tmp_path), "hooks": declarations, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
         for _ in range(2):
             with pytest.raises(CommandFailed):
                 hooks.after_active()
-            outcome = {one["name"]: one["problem"] for one in hooks.status()["hooks"]}
+            outcome = {item["name"]: item["problem"] for item in hooks.status()["hooks"]}
             assert outcome["forks"] == outcome["prints"] == ""
             assert "exceeded its time limit" in outcome["frees"]
             assert "status 1" in outcome["closes"]
@@ -319,12 +318,12 @@ def test_hooks_that_fork_or_free_themselves_or_close_everything(tmp_path: Path) 
     assert within(10, lambda: not processes(f"{tmp_path}:app"))
 
 
-def test_a_check_that_cannot_even_be_started_ends_no_other(tmp_path: Path) -> None:
+def test_check_that_cannot_start_does_not_stop_other_checks(tmp_path: Path) -> None:
     checks = Checks(Runner())
-    looks = [{"name": name, "every_s": 0.1, "command": ["/bin/true"]} for name in ("broken", "fine")]
-    checks.configure({"owner": "x\0", "checks": looks[:1]})
+    declarations = [{"name": name, "every_s": 0.1, "command": ["/bin/true"]} for name in ("broken", "fine")]
+    checks.configure({"owner": "x\0", "checks": declarations[:1]})
     assert within(20, lambda: "cannot be started" in checks.status()["checks"][0]["problem"])
-    checks.configure({"owner": str(tmp_path), "checks": looks[1:]})
+    checks.configure({"owner": str(tmp_path), "checks": declarations[1:]})
     assert within(20, lambda: checks.status()["checks"][0]["state"] == "good")
     checks.configure({})
 
@@ -332,7 +331,7 @@ def test_a_check_that_cannot_even_be_started_ends_no_other(tmp_path: Path) -> No
 # Tools ------------------------------------------------------------------------------------------------------
 
 
-def test_what_a_tool_prints_need_not_be_text(tmp_path: Path) -> None:
+def test_binary_tool_output_is_decoded_with_replacements(tmp_path: Path) -> None:
     tool = tmp_path / "conntrackd"
     tool.write_text("#!/bin/sh\nprintf '\\377 \\000 7'\n")
     tool.chmod(0o755)
@@ -342,33 +341,33 @@ def test_what_a_tool_prints_need_not_be_text(tmp_path: Path) -> None:
         nftables.run(str(tool))
 
 
-def test_a_port_with_an_odd_name_keeps_no_address_from_being_known(tmp_path: Path) -> None:
+def test_own_addresses_are_read_despite_control_characters_in_a_port_name(tmp_path: Path) -> None:
     tool = tmp_path / "ip"
     port = '{"ifname": "a\x1b[2J\u202e", "addr_info": [{"local": "10.0.0.1", "valid_life_time": 4294967295}]}'
     with pytest.MonkeyPatch.context() as patched:
         patched.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-        for said, found in ((f"[{port}]", ["10.0.0.1"]), ("[", None)):
-            tool.write_text(f"#!/bin/sh\ncat <<'END'\n{said}\nEND\n")
+        for output, expected in ((f"[{port}]", ["10.0.0.1"]), ("[", None)):
+            tool.write_text(f"#!/bin/sh\ncat <<'END'\n{output}\nEND\n")
             tool.chmod(0o755)
-            if found is None:
+            if expected is None:
                 with pytest.raises(ClusterError, match="cannot be parsed"):
                     nftables.own_addresses()
             else:
-                assert [str(one) for one in nftables.own_addresses()] == found
+                assert [str(item) for item in nftables.own_addresses()] == expected
 
 
-def test_of_conntrackds_words_the_last_are_told(tmp_path: Path) -> None:
+def test_only_the_tail_of_conntrackds_log_is_read(tmp_path: Path) -> None:
     file = tmp_path / "output"
-    assert conntrack._end_of(file) == ""
+    assert conntrack._read_tail(file) == ""
     file.write_bytes(b"x" * 5_000_000 + b"\n\xff no\n")
-    assert conntrack._end_of(file).endswith("\n\ufffd no\n")
-    assert len(conntrack._end_of(file)) <= 4096
+    assert conntrack._read_tail(file).endswith("\n\ufffd no\n")
+    assert len(conntrack._read_tail(file)) <= 4096
 
 
 # pppd -------------------------------------------------------------------------------------------------------
 
 
-def test_a_log_without_end_keeps_nobody_waiting(tmp_path: Path) -> None:
+def test_pppd_that_floods_its_log_is_killed(tmp_path: Path) -> None:
     program = tmp_path / "pppd"
     program.write_text("#!/bin/sh\nexec yes 'PPP session is 7'\n")
     program.chmod(0o755)
@@ -377,4 +376,4 @@ def test_a_log_without_end_keeps_nobody_waiting(tmp_path: Path) -> None:
     assert within(60, lambda: not run.read())
     assert run.log.fault == "pppd was killed because it flooded its log."
     assert run.code is not None
-    assert len(run._rest) <= pppd.LONGEST_LOG_LINE
+    assert len(run._rest) <= pppd.MAX_LOG_LINE_LENGTH

@@ -1,4 +1,4 @@
-"""The agent's part in what follows the role: a process runs where there is anything to do, and only there."""
+"""The services manager runs the worker only while a participant has work."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ from flask_hsmx_cluster.services.manager import ServicesManager
 from tests.unit.gateways import World
 
 
-class Link:
+class FakeWorker:
     """The process of services, as far as its side can tell."""
 
     def __init__(self) -> None:
         self.runs = False
-        self.asked: list[str] = []
+        self.requests: list[str] = []
         self.hangs = False
 
     def alive(self) -> bool:
@@ -34,16 +34,16 @@ class Link:
         self.runs = False
 
     def send(self, request: Any, timeout_s: float | None = None) -> dict[str, Any]:
-        self.asked.append(request.wire_name)
+        self.requests.append(request.wire_name)
         if self.hangs:
             raise WorkerDown(f"It did not answer within {timeout_s} s.")
         report = {"stage": "after_passive", "participants": {"conntrack": {"state": "running"}}}
         return report if request.wire_name == "look" else {}
 
 
-def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
+def create_manager(world: World, **config: Any) -> tuple[ServicesManager, FakeWorker]:
     gateway = world.a
-    link = Link()
+    worker = FakeWorker()
     client = ServicesClient(None, lambda *_: None)
     parts = (
         gateway.agent.cluster,
@@ -52,100 +52,103 @@ def side_of(world: World, **config: Any) -> tuple[ServicesManager, Link]:
         gateway.heartbeat,
         gateway.agent.rpc,
     )
-    return ServicesManager(*parts, link, client), link  # type: ignore[arg-type]
+    return ServicesManager(*parts, worker, client), worker  # type: ignore[arg-type]
 
 
-def test_no_process_runs_to_say_that_conntrackd_is_not_installed(world: World) -> None:
-    side, link = side_of(world, conntrack="no-such-conntrackd")
-    side.set_up(tell_loop=False)
-    side.look()
-    status = side.status()
+def test_missing_conntrackd_is_reported_without_starting_the_worker(world: World) -> None:
+    services, worker = create_manager(world, conntrack="no-such-conntrackd")
+    services.set_up(notify_heartbeat=False)
+    services.poll()
+    status = services.status()
     assert status is not None
     assert status["conntrack"] == {"state": "absent"}
-    assert not side.alarm_status()
-    assert not link.runs
-    assert link.asked == []
+    assert not services.alarm_status()
+    assert not worker.runs
+    assert worker.requests == []
 
 
-def test_a_conntrackd_that_has_gone_is_an_alarm(world: World) -> None:
-    side, _link = side_of(world, conntrack="no-such-conntrackd")
+def test_uninstalled_conntrackd_raises_an_alarm(world: World) -> None:
+    services, _worker = create_manager(world, conntrack="no-such-conntrackd")
     Path(world.a.config.state_dir, "conntrackd").mkdir()  # it has run here
-    side.set_up(tell_loop=False)
-    (alarm,) = side.alarm_status()
+    services.set_up(notify_heartbeat=False)
+    (alarm,) = services.alarm_status()
     assert alarm["key"] == "conntrack"
     assert "apt-get install conntrackd" in alarm["remedy"]
 
 
 @pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
-def test_its_jobs_sleep_unless_they_have_or_await_work(world: World, program: str, periods_s: list[int]) -> None:
-    side, _link = side_of(world, conntrack=program)
-    side.set_up(tell_loop=False)
-    assert [period_s() for period_s, _work in side.periodic_jobs().values()] == periods_s
+def test_job_intervals_are_long_without_work(world: World, program: str, periods_s: list[int]) -> None:
+    services, _worker = create_manager(world, conntrack=program)
+    services.set_up(notify_heartbeat=False)
+    assert [period_s() for period_s, _work in services.periodic_jobs().values()] == periods_s
 
 
-def test_where_nothing_follows_the_role_nothing_is_said(world: World) -> None:
-    side, link = side_of(world, conntrack="")
-    side.set_up(tell_loop=False)
-    side.look()
-    assert side.status() is None
-    assert not link.runs
+def test_status_is_none_without_participants(world: World) -> None:
+    services, worker = create_manager(world, conntrack="")
+    services.set_up(notify_heartbeat=False)
+    services.poll()
+    assert services.status() is None
+    assert not worker.runs
 
 
-def test_the_process_runs_as_long_as_there_is_something_to_do(world: World) -> None:
-    side, link = side_of(world, conntrack="true")  # any program
-    side.set_up(tell_loop=False)
-    side.look()
-    status = side.status()
+def test_worker_runs_only_while_a_participant_has_work(world: World) -> None:
+    services, worker = create_manager(world, conntrack="true")  # any program
+    services.set_up(notify_heartbeat=False)
+    services.poll()
+    status = services.status()
     assert status is not None
     assert status["conntrack"] == {"state": "running"}
-    side.set_up(tell_loop=False)
-    assert link.runs and link.asked == ["configure", "look"], "set up once"
-    side._planner._config = replace(world.a.config, conntrack="")
-    side.set_up(tell_loop=False)
-    assert not link.runs and side.status() is None and link.asked[2:] == ["configure"], "nothing is left behind"
+    services.set_up(notify_heartbeat=False)
+    assert worker.runs
+    assert worker.requests == ["configure", "look"], "set up once"
+    services._planner._config = replace(world.a.config, conntrack="")
+    services.set_up(notify_heartbeat=False)
+    assert not worker.runs
+    assert services.status() is None
+    assert worker.requests[2:] == ["configure"], "nothing is left behind"
 
 
-def test_a_process_that_hangs_keeps_the_agent_from_starting_for_a_moment_only(world: World) -> None:
+def test_hung_worker_delays_the_agents_start_by_one_second_at_most(world: World) -> None:
     """Addresses that are leased still end otherwise before the agent adopts them."""
-    side, link = side_of(world, conntrack="true")
-    link.hangs = True
-    side.start()
-    status = side.status()
+    services, worker = create_manager(world, conntrack="true")
+    worker.hangs = True
+    services.start()
+    status = services.status()
     assert status is not None
     assert "within 1.0 s" in status["problem"]
-    link.hangs = False
-    side.set_up(tell_loop=False)
-    status = side.status()
+    worker.hangs = False
+    services.set_up(notify_heartbeat=False)
+    status = services.status()
     assert status is not None
     assert not status["problem"]
-    assert link.asked == ["configure", "configure"]
+    assert worker.requests == ["configure", "configure"]
 
 
-def test_a_process_that_hangs_for_long_is_started_again(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    side, link = side_of(world, conntrack="true")
-    side.set_up(tell_loop=False)
-    link.hangs = True
+def test_hung_worker_is_restarted_after_the_timeout(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    services, worker = create_manager(world, conntrack="true")
+    services.set_up(notify_heartbeat=False)
+    worker.hangs = True
     with pytest.raises(WorkerDown):
-        side.look()
-    assert link.runs, "it may be busy"
-    monkeypatch.setattr(manager, "MAX_SILENT_S", 0.0)
+        services.poll()
+    assert worker.runs, "it may be busy"
+    monkeypatch.setattr(manager, "HANG_TIMEOUT_S", 0.0)
     with pytest.raises(WorkerDown):
-        side.look()
-    assert not link.runs
-    link.hangs = False
-    side.set_up(tell_loop=False)
-    side.look()
-    assert link.runs
-    assert link.asked[-2:] == ["configure", "look"]
+        services.poll()
+    assert not worker.runs
+    worker.hangs = False
+    services.set_up(notify_heartbeat=False)
+    services.poll()
+    assert worker.runs
+    assert worker.requests[-2:] == ["configure", "look"]
 
 
 def test_a_missing_port_is_no_alarm_of_the_services(world, monkeypatch):
     def refuse():
         raise NetworkError("There is no port lan0 on this gateway.")
 
-    manager, _link = side_of(world, conntrack="true")
+    manager, _worker = create_manager(world, conntrack="true")
     monkeypatch.setattr(manager._cluster, "reapply", refuse)
     with pytest.raises(NetworkError):
         manager.set_up()
-    manager.look()
+    manager.poll()
     assert not manager.alarm_status()

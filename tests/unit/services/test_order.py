@@ -1,4 +1,4 @@
-"""The conductor: who does what when, and that one who fails or hangs stops nothing."""
+"""The orchestrator runs steps in order. A participant that fails or hangs blocks no other."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from typing import Any
 
 from flask_hsmx_cluster import features
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.pppoe.participant import RELEASE_S
+from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S
 from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
-from flask_hsmx_cluster.services.managed_services import END_S
-from flask_hsmx_cluster.services.orchestrator import MAX_ALONE_S, Orchestrator
+from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
+from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
 from tests.waiting import within
 
 
@@ -36,19 +36,21 @@ class Recorder(Participant):
         self.steps.append(f"{self.name} passive")
 
 
-class Only(Recorder):
+class ExclusiveRecorder(Recorder):
     exclusive = True
 
 
-def test_what_must_not_be_there_twice_begins_in_its_order_and_ends_first() -> None:
+def test_exclusive_participant_starts_in_order_and_stops_first() -> None:
     steps: list[str] = []
     reached = threading.Event()
-    conductor = Orchestrator([Only("line", steps), Recorder("dhcp", steps)], lambda *_: None, lambda *_: reached.set())
+    orchestrator = Orchestrator(
+        [ExclusiveRecorder("line", steps), Recorder("dhcp", steps)], lambda *_: None, lambda *_: reached.set()
+    )
     assert reached.wait(60)
     for turn, stage in enumerate((Stage.ACTIVE, Stage.BEFORE_PASSIVE), 1):
         steps.clear()
         reached.clear()
-        conductor.want(stage, turn)
+        orchestrator.request_stage(stage, turn)
         assert reached.wait(60)
         if stage is Stage.ACTIVE:
             assert steps == ["line before active", "dhcp before active", "line active", "dhcp active"]
@@ -63,12 +65,12 @@ def test_participants_of_all_features_have_a_fixed_order() -> None:
     assert [name for _order, name in sorted(names_by_order.items())] == expected
 
 
-def test_a_hand_over_waits_until_the_last_of_it_has_been_killed() -> None:
+def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
     """What is killed only after the role was passed on may meet the other gateway's."""
-    assert max(RELEASE_S, END_S) < MAX_ALONE_S
+    assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
 
 
-class Noting:
+class LoggingParticipant:
     """A participant that writes down its steps, and hangs in some until it is stopped."""
 
     exclusive = False
@@ -107,25 +109,29 @@ class Noting:
         return {}
 
 
-def conduct(*made: Noting) -> tuple[Orchestrator, list[tuple[str, str]], list[tuple[Stage, int]]]:
+def start_orchestrator(
+    *loggers: LoggingParticipant,
+) -> tuple[Orchestrator, list[tuple[str, str]], list[tuple[Stage, int]]]:
     failed: list[tuple[str, str]] = []
     reached: list[tuple[Stage, int]] = []
-    participants: list[Any] = list(made)
-    conductor = Orchestrator(
-        participants, lambda name, step, _error: failed.append((name, step)), lambda *told: reached.append(told)
+    participants: list[Any] = list(loggers)
+    orchestrator = Orchestrator(
+        participants,
+        lambda name, step, _error: failed.append((name, step)),
+        lambda *arguments: reached.append(arguments),
     )
     assert within(10, lambda: reached == [(Stage.PASSIVE, 0)])
     reached.clear()
-    made[0].log.clear()
-    return conductor, failed, reached
+    loggers[0].log.clear()
+    return orchestrator, failed, reached
 
 
 def test_participants_become_active_in_their_order_and_passive_the_other_way_round() -> None:
     log: list[str] = []
-    conductor, _failed, reached = conduct(Noting("x", log), Noting("y", log))
+    orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log), LoggingParticipant("y", log))
     for turn, stage in enumerate((Stage.BEFORE_ACTIVE, Stage.ACTIVE, Stage.BEFORE_PASSIVE, Stage.PASSIVE), 1):
-        conductor.want(stage, turn)
-        conductor.want(stage, turn)
+        orchestrator.request_stage(stage, turn)
+        orchestrator.request_stage(stage, turn)
         assert within(10, lambda stage=stage, turn=turn: (stage, turn) in reached)
     assert log[:6] == [
         "x before_active",
@@ -138,30 +144,32 @@ def test_participants_become_active_in_their_order_and_passive_the_other_way_rou
     assert sorted(log[6:]) == ["x after_passive", "y after_passive"], "at the same time"
 
 
-def test_one_that_fails_or_hangs_stops_nothing_and_is_told() -> None:
+def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> None:
     log: list[str] = []
-    hangs = Noting("hangs", log, hangs="before_active")
-    conductor, failed, reached = conduct(hangs, Noting("fails", log, fails="before_active"), Noting("good", log))
-    conductor.want(Stage.BEFORE_ACTIVE, 1)
+    hangs = LoggingParticipant("hangs", log, hangs="before_active")
+    orchestrator, failed, reached = start_orchestrator(
+        hangs, LoggingParticipant("fails", log, fails="before_active"), LoggingParticipant("good", log)
+    )
+    orchestrator.request_stage(Stage.BEFORE_ACTIVE, 1)
     assert within(10, lambda: (Stage.BEFORE_ACTIVE, 1) in reached)
     assert ("hangs", "before_active") in failed
     assert within(10, lambda: ("fails", "before_active") in failed and "good before_active" in log)
-    conductor.want(Stage.PASSIVE, 2)
+    orchestrator.request_stage(Stage.PASSIVE, 2)
     assert within(10, lambda: (Stage.PASSIVE, 2) in reached)
     assert "hangs stop_now" in log
     assert log.index("hangs stop_now") < log.index("hangs after_passive")
 
 
-def test_steps_of_a_role_that_has_gone_meanwhile_are_not_done_any_more() -> None:
+def test_queued_steps_are_skipped_after_the_role_is_lost() -> None:
     log: list[str] = []
-    hangs = Noting("hangs", log, hangs="before_active")
+    hangs = LoggingParticipant("hangs", log, hangs="before_active")
     hangs.stop_now = lambda: log.append("stop_now")  # type: ignore[method-assign] # of no use
-    conductor, _failed, reached = conduct(hangs)
-    conductor.want(Stage.BEFORE_ACTIVE, 1)
+    orchestrator, _failed, reached = start_orchestrator(hangs)
+    orchestrator.request_stage(Stage.BEFORE_ACTIVE, 1)
     assert within(10, lambda: (Stage.BEFORE_ACTIVE, 1) in reached)
-    conductor.want(Stage.ACTIVE, 2)
+    orchestrator.request_stage(Stage.ACTIVE, 2)
     time.sleep(0.05)
-    conductor.want(Stage.PASSIVE, 3)
+    orchestrator.request_stage(Stage.PASSIVE, 3)
     assert within(10, lambda: "stop_now" in log)
     hangs.freed.set()
     assert within(10, lambda: (Stage.PASSIVE, 3) in reached)
@@ -169,35 +177,35 @@ def test_steps_of_a_role_that_has_gone_meanwhile_are_not_done_any_more() -> None
     assert "hangs after_passive" in log
 
 
-def test_what_is_stopped_at_once_is_begun_again_when_the_agent_says_so() -> None:
+def test_participants_restart_on_request_after_an_emergency_stop() -> None:
     log: list[str] = []
-    conductor, _failed, reached = conduct(Noting("x", log))
-    assert not conductor.stop_now(), "nothing runs"
-    conductor.want(Stage.ACTIVE, 1)
+    orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log))
+    assert not orchestrator.stop_now(), "nothing runs"
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
-    assert conductor.stop_now()
+    assert orchestrator.stop_now()
     assert within(10, lambda: "x after_passive" in log and "x stop_now" in log)
-    conductor.want(Stage.ACTIVE, 1)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: log.count("x after_active") == 2)
 
 
-def test_what_is_wanted_again_at_once_after_a_stop_is_begun_again() -> None:
+def test_request_right_after_an_emergency_stop_restarts_participants() -> None:
     """The agent speaks again before the conductor has come to know that everything was stopped."""
     log: list[str] = []
-    x = Noting("x", log, hangs="after_active")
-    conductor, _failed, reached = conduct(x)
-    conductor.want(Stage.ACTIVE, 1)
+    x = LoggingParticipant("x", log, hangs="after_active")
+    orchestrator, _failed, reached = start_orchestrator(x)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: "x after_active" in log)
-    with conductor._changed:  # which keeps the conductor from seeing what is between the two
-        assert conductor.stop_now()
-        conductor.want(Stage.ACTIVE, 1)
+    with orchestrator._changed:  # which keeps the conductor from seeing what is between the two
+        assert orchestrator.stop_now()
+        orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
     assert log.count("x after_active") == 2
 
 
-def test_who_stops_everything_waits_for_who_does_so_already() -> None:
+def test_second_emergency_stop_waits_for_the_first() -> None:
     log: list[str] = []
-    slow = Noting("slow", log)
+    slow = LoggingParticipant("slow", log)
     stopping = threading.Event()
     goes_on = threading.Event()
 
@@ -207,34 +215,34 @@ def test_who_stops_everything_waits_for_who_does_so_already() -> None:
         log.append("stopped")
 
     slow.stop_now = stop_now  # type: ignore[method-assign]
-    conductor, _failed, reached = conduct(slow)
-    conductor.want(Stage.ACTIVE, 1)
+    orchestrator, _failed, reached = start_orchestrator(slow)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
-    first = threading.Thread(target=conductor.stop_now)
+    first = threading.Thread(target=orchestrator.stop_now)
     first.start()
     assert stopping.wait(60)
     threading.Timer(0.05, goes_on.set).start()
-    assert not conductor.stop_now()
+    assert not orchestrator.stop_now()
     assert "stopped" in log
     first.join()
-    with conductor._stopping:  # as a signal finds it, on the thread that stops everything
-        assert not conductor.stop_now()
+    with orchestrator._stopping:  # as a signal finds it, on the thread that stops everything
+        assert not orchestrator.stop_now()
 
 
-def test_a_hook_that_hangs_keeps_no_service_running_and_nobody_from_looking_after_the_others() -> None:
+def test_hanging_hook_blocks_neither_service_stops_nor_ticks() -> None:
     log: list[str] = []
-    service = Noting("service", log)
-    hook = Noting("hook", log, hangs="after_passive")
+    service = LoggingParticipant("service", log)
+    hook = LoggingParticipant("hook", log, hangs="after_passive")
     hook.stop_now = lambda: None  # type: ignore[method-assign]
     looked = threading.Semaphore(0)
     service.tick = lambda now_s: looked.release()  # type: ignore[method-assign]
     hook.freed.set()
-    conductor, _failed, reached = conduct(service, hook)
+    orchestrator, _failed, reached = start_orchestrator(service, hook)
     hook.freed.clear()
-    conductor.want(Stage.ACTIVE, 1)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
     log.clear()
-    conductor.want(Stage.PASSIVE, 2)
+    orchestrator.request_stage(Stage.PASSIVE, 2)
     assert within(10, lambda: "service after_passive" in log and "hook after_passive" in log)
     while looked.acquire(blocking=False):
         pass
@@ -252,12 +260,12 @@ def test_a_stop_that_runs_late_does_not_end_what_the_next_term_has_started() -> 
             may_stop.wait(60)
             steps.append("stopped")
 
-    conductor = Orchestrator([Starved("dhcp", steps)], lambda *_: None, lambda *_: None)
-    conductor.want(Stage.ACTIVE, 1)
+    orchestrator = Orchestrator([Starved("dhcp", steps)], lambda *_: None, lambda *_: None)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(2, lambda: "dhcp active" in steps)
     steps.clear()
-    assert conductor.stop_now()
-    conductor.want(Stage.ACTIVE, 1)
+    assert orchestrator.stop_now()
+    orchestrator.request_stage(Stage.ACTIVE, 1)
     time.sleep(0.2)
     may_stop.set()
     assert within(2, lambda: {"stopped", "dhcp active"} <= set(steps))

@@ -1,4 +1,4 @@
-"""A passive gateway's way out: which packets may go it, and that it ends with the role."""
+"""The passive gateway's internet access: which packets are forwarded, and how it follows the role."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Kernel:
 
     def __init__(self) -> None:
         self.table = self.route = ""
-        self.way = "dev sync0 "
+        self.route = "dev sync0 "
 
     def run(self, *argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
         if argv[0] == "nft":
@@ -38,28 +38,28 @@ class Kernel:
             self.route = ""
         else:
             assert argv[:3] == ("ip", "route", "get")
-            return f"{argv[3]} {self.way}"
+            return f"{argv[3]} {self.route}"
         return ""
 
 
 @pytest.fixture
 def kernel(monkeypatch: pytest.MonkeyPatch) -> Kernel:
-    found = Kernel()
-    monkeypatch.setattr(nftables, "run", found.run)
-    monkeypatch.setattr(passive_internet, "run", found.run)
-    return found
+    kernel = Kernel()
+    monkeypatch.setattr(nftables, "run", kernel.run)
+    monkeypatch.setattr(passive_internet, "run", kernel.run)
+    return kernel
 
 
 @pytest.mark.parametrize(
     "hostile", [{"port": "sync0; drop"}, {"own": "10.99.0.1 }"}, {"peer": "10.99.0.0/24"}, {"peer": ""}]
 )
-def test_nothing_else_gets_into_the_packet_rules(tmp_path: Path, hostile: dict[str, str]) -> None:
+def test_packet_rules_reject_invalid_ports_and_addresses(tmp_path: Path, hostile: dict[str, str]) -> None:
     with pytest.raises(ClusterError):
-        PassiveInternetConfig.parsed(setup(tmp_path, **hostile))
+        PassiveInternetConfig.parse(setup(tmp_path, **hostile))
 
 
-def test_only_the_other_gateways_own_packets_go_this_way(tmp_path: Path) -> None:
-    active = [line.strip() for line in rules(PassiveInternetConfig.parsed(setup(tmp_path)), active=True).splitlines()]
+def test_packet_rules_forward_only_the_peers_own_traffic(tmp_path: Path) -> None:
+    active = [line.strip() for line in rules(PassiveInternetConfig.parse(setup(tmp_path)), active=True).splitlines()]
     assert [line for line in active if line.endswith("accept")] == [
         'iifname "sync0" oifname != "sync0" ip saddr 10.99.0.2 accept',
         'oifname "sync0" iifname != "sync0" ip daddr 10.99.0.2 ct state established,related accept',
@@ -67,62 +67,62 @@ def test_only_the_other_gateways_own_packets_go_this_way(tmp_path: Path) -> None
     assert 'oifname "sync0" drop' in active
     assert 'iifname "sync0" drop' in active
     assert [line for line in active if "masquerade" in line] == ['oifname != "sync0" ip saddr 10.99.0.2 masquerade']
-    passive = rules(PassiveInternetConfig.parsed(setup(tmp_path)), active=False)
+    passive = rules(PassiveInternetConfig.parse(setup(tmp_path)), active=False)
     assert "masquerade" not in passive
     assert "accept\n" not in passive.replace("policy accept;\n", "")
 
 
-def test_the_way_out_follows_the_role(tmp_path: Path, kernel: Kernel) -> None:
-    way = PassiveInternet()
-    way.configure(setup(tmp_path))
+def test_default_route_and_nat_follow_the_role(tmp_path: Path, kernel: Kernel) -> None:
+    participant = PassiveInternet()
+    participant.configure(setup(tmp_path))
     assert not kernel.route
     assert not kernel.table
     assert (tmp_path / "marker").exists()
-    way.after_passive()
+    participant.after_passive()
     assert kernel.route == "default via 10.99.0.2 dev sync0 src 10.99.0.1 metric 20000 proto 73"
     assert "masquerade" not in kernel.table
-    way.before_active()
+    participant.before_active()
     assert not kernel.route
     assert not kernel.table
-    way.after_active()
+    participant.after_active()
     assert not kernel.route
     assert "masquerade" in kernel.table
-    way.before_passive()
-    way.after_passive()
+    participant.before_passive()
+    participant.after_passive()
     assert kernel.route
     assert "masquerade" not in kernel.table
 
 
-def test_it_ends_at_once_and_no_late_step_brings_it_back(tmp_path: Path, kernel: Kernel) -> None:
-    way = PassiveInternet()
-    way.configure(setup(tmp_path))
-    way.before_active()
-    way.after_active()
-    way.stop_now()
+def test_emergency_stop_is_not_undone_by_a_late_step(tmp_path: Path, kernel: Kernel) -> None:
+    participant = PassiveInternet()
+    participant.configure(setup(tmp_path))
+    participant.before_active()
+    participant.after_active()
+    participant.stop_now()
     assert not kernel.table
     assert not kernel.route
-    way.after_active()
-    way.tick(1000)
+    participant.after_active()
+    participant.tick(1000)
     assert not kernel.table
     assert not kernel.route
-    way.after_passive()
+    participant.after_passive()
     assert kernel.route
 
 
-def test_what_somebody_removes_comes_back(tmp_path: Path, kernel: Kernel) -> None:
-    way = PassiveInternet()
-    way.configure(setup(tmp_path))
-    way.after_passive()
+def test_removed_route_and_rules_are_restored(tmp_path: Path, kernel: Kernel) -> None:
+    participant = PassiveInternet()
+    participant.configure(setup(tmp_path))
+    participant.after_passive()
     kernel.route = kernel.table = ""
-    way.tick(1000)
+    participant.tick(1000)
     assert kernel.route
     assert kernel.table
 
 
-def test_switched_off_nothing_is_left(tmp_path: Path, kernel: Kernel) -> None:
-    way = PassiveInternet()
-    way.configure(setup(tmp_path))
-    way.after_passive()
+def test_disabling_removes_route_and_rules(tmp_path: Path, kernel: Kernel) -> None:
+    participant = PassiveInternet()
+    participant.configure(setup(tmp_path))
+    participant.after_passive()
     kernel.table = "left by an agent that was killed"
     another = PassiveInternet()
     another.configure({"marker": str(tmp_path / "marker")})
@@ -132,29 +132,29 @@ def test_switched_off_nothing_is_left(tmp_path: Path, kernel: Kernel) -> None:
     assert another.status()["state"] == "off"
 
 
-def test_whether_the_outside_answers_is_said_(tmp_path: Path, kernel: Kernel) -> None:
+def test_status_reports_whether_the_target_is_reachable(tmp_path: Path, kernel: Kernel) -> None:
     with socket.create_server(("127.0.0.1", 0)) as outside:
         port = outside.getsockname()[1]
-        way = PassiveInternet()
-        way.configure(setup(tmp_path, target=f"127.0.0.1:{port}"))
-        way.after_passive()
-        assert look(way, 0) == "reachable"
-        assert way.status()["through_peer"] is True
-        kernel.way = "dev lo "
-        assert look(way, 100) == "reachable"
-        assert way.status()["through_peer"] is False
-    assert look(way, 200) == "unreachable"
-    shown = way.status()
-    assert (shown["host"], shown["port"]) == ("127.0.0.1", port)
-    assert shown["problem"]
-    way.before_active()
-    way.after_active()
-    assert way.status()["state"] == "lending"
+        participant = PassiveInternet()
+        participant.configure(setup(tmp_path, target=f"127.0.0.1:{port}"))
+        participant.after_passive()
+        assert probe(participant, 0) == "reachable"
+        assert participant.status()["through_peer"] is True
+        kernel.route = "dev lo "
+        assert probe(participant, 100) == "reachable"
+        assert participant.status()["through_peer"] is False
+    assert probe(participant, 200) == "unreachable"
+    status = participant.status()
+    assert (status["host"], status["port"]) == ("127.0.0.1", port)
+    assert status["problem"]
+    participant.before_active()
+    participant.after_active()
+    assert participant.status()["state"] == "lending"
 
 
-def look(way: PassiveInternet, at_s: float) -> str:
+def probe(participant: PassiveInternet, at_s: float) -> str:
     """Let it look at the outside, and return the state that it then shows."""
-    way._seen = {}
-    way.tick(at_s)
-    assert within(10, lambda: way.status()["state"] != "unknown")
-    return str(way.status()["state"])
+    participant._probe_result = {}
+    participant.tick(at_s)
+    assert within(10, lambda: participant.status()["state"] != "unknown")
+    return str(participant.status()["state"])

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from tests.unit.gateways import World
 from tests.waiting import within
 
-from .test_manager import side_of
+from .test_manager import create_manager
 
 
 def verdicts(participant: Participant) -> tuple[list[bool], list[str]]:
@@ -114,19 +114,19 @@ def test_only_a_check_that_moves_the_role_has_a_proof(tmp_path: Path) -> None:
 
 def test_a_stalled_worker_gives_old_evidence_and_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     declared = ServicesConfig(services=(Service("x", run=("/bin/true",)),))
-    manager, link = side_of(world, services=declared.to_json(), conntrack="")
+    manager, worker = create_manager(world, services=declared.to_json(), conntrack="")
     reply: dict[str, Any] = {"stage": "after_passive", "ticked_at": boot_time_s() - 60, "participants": {}}
-    monkeypatch.setattr(link, "send", lambda *_verb, **_arguments: reply)
+    monkeypatch.setattr(worker, "send", lambda *_verb, **_arguments: reply)
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
-    manager.set_up(tell_loop=False)
+    manager.set_up(notify_heartbeat=False)
     assert [proof.holds for proof in manager.proofs()] == [False]
-    manager.look()
+    manager.poll()
     assert [proof.observed_at for proof in manager.proofs()] == [reply["ticked_at"]]
     assert [alarm["key"] for alarm in manager.alarm_status()] == ["services_stalled"]
 
 
 def test_a_pair_without_services_needs_no_proof(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    manager, _link = side_of(world, conntrack="")
+    manager, _worker = create_manager(world, conntrack="")
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
-    manager.set_up(tell_loop=False)
+    manager.set_up(notify_heartbeat=False)
     assert manager.proofs() == []

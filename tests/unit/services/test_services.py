@@ -1,4 +1,4 @@
-"""What follows the role, with real programs: when they run, how they end, and that one that hangs stops nothing."""
+"""Services, hooks and checks with real programs: when they run, how they stop, and what happens if one hangs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
 from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
-from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, end_left_behind
+from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
 from tests.waiting import within
 
 SLEEP = ["/bin/sleep", "3600"]
@@ -33,22 +33,22 @@ SLEEP = ["/bin/sleep", "3600"]
 
 def processes(mark: str) -> list[int]:
     """Return the processes that carry a mark."""
-    found = []
+    pids = []
     for directory in Path("/proc").iterdir():
         try:
             if directory.name.isdigit() and f"={mark}\0".encode() in (directory / "environ").read_bytes():
-                found.append(int(directory.name))
+                pids.append(int(directory.name))
         except OSError:
             continue
-    return found
+    return pids
 
 
 def programs(mark: str) -> list[int]:
     """Return those that another one of them has not forked."""
-    found = processes(mark)
+    pids = processes(mark)
     with suppress(OSError):
-        parents = {one: int(Path(f"/proc/{one}/stat").read_text().rpartition(")")[2].split()[1]) for one in found}
-        return [one for one in found if parents[one] not in found]
+        parents = {item: int(Path(f"/proc/{item}/stat").read_text().rpartition(")")[2].split()[1]) for item in pids}
+        return [item for item in pids if parents[item] not in pids]
     return programs(mark)  # one has just ended
 
 
@@ -56,7 +56,7 @@ def programs(mark: str) -> list[int]:
 
 
 @pytest.mark.parametrize(
-    ("stated", "words"),
+    ("declared", "text"),
     [
         ({"run": SLEEP}, "name is missing"),
         ({"name": "x"}, "exactly one way to run it"),
@@ -75,29 +75,29 @@ def programs(mark: str) -> list[int]:
         (["x"], "is not a mapping"),
     ],
 )
-def test_a_service_that_cannot_work_is_refused_in_words(stated: Any, words: str) -> None:
-    with pytest.raises(ConfigError, match=words) as caught:
-        service_from(stated)
+def test_invalid_service_is_refused_with_a_reason(declared: Any, text: str) -> None:
+    with pytest.raises(ConfigError, match=text) as caught:
+        service_from(declared)
     assert caught.value.remedy
 
 
 def test_hooks_of_the_configuration_are_commands() -> None:
     assert hook_from({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
-    for stated in (
+    for declared in (
         {"name": "x", "step": "after_active"},
         {"name": "x", "step": "after_active", "number": 0},
         {"name": "x", "step": "later", "command": SLEEP},
     ):
         with pytest.raises(ConfigError):
-            hook_from(stated)
+            hook_from(declared)
 
 
-def test_a_statement_survives_its_way_to_the_agent() -> None:
+def test_services_config_survives_a_json_round_trip() -> None:
     hook = hook_from({"name": "y", "step": "after_active", "command": SLEEP})
-    stated = ServicesConfig((service_from({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
-    assert ServicesConfig.from_json(stated.to_json()) == stated
+    declared = ServicesConfig((service_from({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
+    assert ServicesConfig.from_json(declared.to_json()) == declared
     with pytest.raises(ConfigError, match="twice"):
-        ServicesConfig((stated.services[0], stated.services[0]))
+        ServicesConfig((declared.services[0], declared.services[0]))
     for text in ("{", "[]", '{"services": [1], "hooks": [], "checks": [], "runner": []}'):
         with pytest.raises(ConfigError):
             ServicesConfig.from_json(text)
@@ -106,7 +106,7 @@ def test_a_statement_survives_its_way_to_the_agent() -> None:
 # Programs ---------------------------------------------------------------------------------------------------
 
 
-def test_a_program_that_is_too_slow_is_ended_with_all_that_it_began(tmp_path: Path) -> None:
+def test_program_that_times_out_is_killed_with_its_children(tmp_path: Path) -> None:
     program = Program(["/bin/sh", "-c", "sleep 3600 & wait"], str(tmp_path))
     assert within(10, lambda: len(processes(str(tmp_path))) == 2)
     with pytest.raises(CommandFailed, match="did not finish within"):
@@ -114,15 +114,15 @@ def test_a_program_that_is_too_slow_is_ended_with_all_that_it_began(tmp_path: Pa
     assert within(10, lambda: not processes(str(tmp_path)))
 
 
-def test_why_a_program_failed_is_said() -> None:
+def test_failed_program_reports_its_cause() -> None:
     with pytest.raises(CommandFailed, match="failed with status 3: no lease file"):
         Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").succeed(10)
 
 
-def test_what_a_program_has_left_behind_is_found_by_its_mark(tmp_path: Path) -> None:
+def test_leftover_processes_are_found_by_their_mark(tmp_path: Path) -> None:
     Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).succeed(10)
     assert within(10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in processes(str(tmp_path))] == ["sleep\n"])
-    assert end_left_behind(str(tmp_path)) == 1
+    assert kill_leftovers(str(tmp_path)) == 1
     assert within(10, lambda: not processes(str(tmp_path)))
 
 
@@ -137,15 +137,15 @@ def firmware(tmp_path: Path) -> Iterator[FirmwareServices]:
         services.configure({"services": []})
 
 
-def configure(services: FirmwareServices, tmp_path: Path, *stated: dict[str, Any]) -> None:
-    services.configure({"owner": str(tmp_path), "services": list(stated)})
+def configure(services: FirmwareServices, tmp_path: Path, *declared: dict[str, Any]) -> None:
+    services.configure({"owner": str(tmp_path), "services": list(declared)})
 
 
 def runs(services: FirmwareServices) -> list[str]:
-    return [one["name"] for one in services.status()["services"] if one["runs"]]
+    return [item["name"] for item in services.status()["services"] if item["runs"]]
 
 
-def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path: Path) -> None:
+def test_services_run_in_their_declared_role_and_stage(firmware: FirmwareServices, tmp_path: Path) -> None:
     configure(
         firmware,
         tmp_path,
@@ -168,7 +168,7 @@ def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path
     assert not processes(f"{tmp_path}:late")
 
 
-def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
+def test_crashing_service_restarts_with_back_off_and_raises_an_alarm(
     firmware: FirmwareServices, tmp_path: Path
 ) -> None:
     configure(firmware, tmp_path, {"name": "dies", "run": ["/bin/false"]})
@@ -190,7 +190,7 @@ def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
     assert alarm["remedy"]
 
 
-def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServices, tmp_path: Path) -> None:
+def test_no_service_starts_after_an_emergency_stop(firmware: FirmwareServices, tmp_path: Path) -> None:
     """The agent is silent while a start is under way: it ends, and no other one begins."""
     started = tmp_path / "started"
     stopped = tmp_path / "stopped"
@@ -222,13 +222,13 @@ def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServic
     assert refused
     assert runs(firmware) == []
     assert within(10, stopped.exists)
-    assert within(10, lambda: all(one.code() is not None for one in firmware._loose))
+    assert within(10, lambda: all(item.code() is not None for item in firmware._detached))
     firmware.tick(boot_time_s())
     assert runs(firmware) == []
     assert not processes(f"{tmp_path}:next")
 
 
-def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
+def test_children_of_a_service_are_stopped_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
     """Its children would be a second daemon: on the other gateway, or beside the one that is started again."""
     child = tmp_path / "child"
     deaf = f'trap "" TERM; touch {child}; while :; do sleep 0.05; done'
@@ -252,18 +252,18 @@ def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_p
     assert within(10, lambda: not processes(f"{tmp_path}:x"))
 
 
-def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
+def test_service_whose_status_command_reports_running_is_stopped_on_the_passive_gateway(
     firmware: FirmwareServices, tmp_path: Path
 ) -> None:
     flag = tmp_path / "runs"
     flag.touch()
-    stated = {
+    declared = {
         "name": "x",
         "start": ["/usr/bin/touch", str(flag)],
         "stop": ["/bin/rm", str(flag)],
         "status": ["/usr/bin/test", "-e", str(flag)],
     }
-    configure(firmware, tmp_path, stated)
+    configure(firmware, tmp_path, declared)
     firmware.tick(boot_time_s())
     assert not flag.exists()
     assert runs(firmware) == []
@@ -274,14 +274,14 @@ def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
     assert not flag.exists()
 
 
-def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_path: Path) -> None:
-    stated = {
+def test_service_that_cannot_be_stopped_raises_an_alarm(firmware: FirmwareServices, tmp_path: Path) -> None:
+    declared = {
         "name": "x",
         "start": ["/bin/true"],
         "stop": ["/bin/sh", "-c", "echo busy; exit 1"],
         "status": ["/bin/true"],
     }
-    configure(firmware, tmp_path, stated)
+    configure(firmware, tmp_path, declared)
     firmware.after_active()
     with pytest.raises(CommandFailed, match="could not be stopped"):
         firmware.before_passive()
@@ -293,13 +293,13 @@ def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_
 # Hooks ------------------------------------------------------------------------------------------------------
 
 
-def test_hooks_are_called_in_order_with_what_they_are_to_know_and_without_privileges(tmp_path: Path) -> None:
+def test_hooks_run_in_order_with_their_context_and_without_privileges(tmp_path: Path) -> None:
     hooks = Hooks(Transition("because", 7), Runner())
     notes = tmp_path / "notes"
-    words = f'echo {{}} $HSMX_CLUSTER_ROLE $HSMX_CLUSTER_TERM "$HSMX_CLUSTER_REASON" >> {notes}'
+    text = f'echo {{}} $HSMX_CLUSTER_ROLE $HSMX_CLUSTER_TERM "$HSMX_CLUSTER_REASON" >> {notes}'
 
     def hook(name: str, order: int) -> dict[str, Any]:
-        command = ["/bin/sh", "-c", words.format(name)]
+        command = ["/bin/sh", "-c", text.format(name)]
         return {"name": name, "step": "after_active", "order": order, "command": command}
 
     broken = {"name": "broken", "step": "after_active", "order": 2, "command": ["/bin/false"]}
@@ -324,53 +324,53 @@ def link() -> Iterator[ServicesProcess]:
     link.stop()
 
 
-def stages(hand: ServicesClient, seconds: float = 20) -> list[events.Event]:
-    found: list[events.Event] = []
+def stages(client: ServicesClient, seconds: float = 20) -> list[events.Event]:
+    pids: list[events.Event] = []
 
-    def heard() -> bool:
-        found.extend(hand.receive() or [])
-        return bool(found)
+    def received() -> bool:
+        pids.extend(client.receive() or [])
+        return bool(pids)
 
-    within(seconds, heard)
-    return found
+    within(seconds, received)
+    return pids
 
 
-def test_the_process_does_as_the_agent_says_and_ends_everything_with_it(link: ServicesProcess, tmp_path: Path) -> None:
+def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: ServicesProcess, tmp_path: Path) -> None:
     notes: list[str] = []
-    hand = ServicesClient(link, lambda kind, severity, text, evidence: notes.append(text))
-    hand.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
+    client = ServicesClient(link, lambda kind, severity, text, evidence: notes.append(text))
+    client.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
     services = [{"name": "x", "run": SLEEP}, {"name": "bad", "run": ["/not/there"]}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link.ask("configure", setup=setup)
     term = Term(4, "a")
-    assert hand.go(BEFORE_ACTIVE, "why", term)
-    assert stages(hand) == [events.ServicesReady(term, False)]
-    assert not hand.go(ACTIVE, "why", term)
+    assert client.go(BEFORE_ACTIVE, "why", term)
+    assert stages(client) == [events.ServicesReady(term, False)]
+    assert not client.go(ACTIVE, "why", term)
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     for _ in range(3):
-        hand.pet(boot_time_s())
-    assert hand.go(BEFORE_PASSIVE, "why", term)
-    assert stages(hand) == [events.ServicesReady(term, True)]
+        client.pet(boot_time_s())
+    assert client.go(BEFORE_PASSIVE, "why", term)
+    assert stages(client) == [events.ServicesReady(term, True)]
     assert not processes(f"{tmp_path}:x")
-    hand.go(ACTIVE, "why", term)
+    client.go(ACTIVE, "why", term)
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
     assert within(20, lambda: not processes(f"{tmp_path}:x"))
 
 
-def test_a_silent_agent_is_as_good_as_dead(link: ServicesProcess, tmp_path: Path) -> None:
-    hand = ServicesClient(link, lambda *told: None)
+def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
+    client = ServicesClient(link, lambda *told: None)
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link.ask("configure", setup=setup)
-    hand.go(ACTIVE, "why", Term(4, "a"))
+    client.go(ACTIVE, "why", Term(4, "a"))
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     link.ask("configure", setup={**setup, "bound_s": 0.01})
-    hand.pet(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
+    client.pet(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
     assert within(20, lambda: not processes(f"{tmp_path}:x"))
     assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
     link.ask("configure", setup=setup)
-    assert within(20, lambda: hand.pet(boot_time_s()) or processes(f"{tmp_path}:x")), "it has only stood still"
+    assert within(20, lambda: client.pet(boot_time_s()) or processes(f"{tmp_path}:x")), "it has only stood still"
 
 
 def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
@@ -390,7 +390,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
     names = ("good", "hangs", "crashes", "fails")
-    stated = [
+    declared = [
         {
             "name": name,
             "step": "after_active",
@@ -406,25 +406,25 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     runner = Runner()
     hooks = Hooks(Transition("because", 7), runner)
     checks = Checks(runner)
-    hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
+    hooks.configure({"owner": str(tmp_path), "hooks": declared, "runner": command})
     checks.configure({"owner": str(tmp_path), "checks": looks, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
         [program] = programs(f"{tmp_path}:app")  # both use the same one
         with pytest.raises(CommandFailed) as caught:
             hooks.after_active()
-        for words in ("ValueError: no good", "status -6", "exceeded its time limit"):
-            assert words in caught.value.message
+        for text in ("ValueError: no good", "status -6", "exceeded its time limit"):
+            assert text in caught.value.message
         assert "role='active', reason='because', term=7" in (tmp_path / "notes").read_text()
         assert within(
             20,
             lambda: (
                 not any(
-                    b"sleep" in Path("/proc", str(one), "comm").read_bytes() for one in processes(f"{tmp_path}:app")
+                    b"sleep" in Path("/proc", str(item), "comm").read_bytes() for item in processes(f"{tmp_path}:app")
                 )
             ),
         )
-        assert within(60, lambda: [one["state"] for one in checks.status()["checks"]] == ["good", "bad"])
+        assert within(60, lambda: [item["state"] for item in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]
         monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
@@ -450,9 +450,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     assert within(10, lambda: not processes(f"{tmp_path}:app"))
 
 
-def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What a callable has forked keeps the connection open, and would be taken for the process that is gone."""
     monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
     app = tmp_path / "hooked.py"
@@ -463,10 +461,10 @@ def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
         "@cluster.hook('after_active')\ndef forks(change):\n    if os.fork() == 0: signal.pause()\n"
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
-    stated = [{"name": "forks", "step": "after_active", "number": 0}]
+    declared = [{"name": "forks", "step": "after_active", "number": 0}]
     runner = Runner()
     hooks = Hooks(Transition("because", 7), runner)
-    hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
+    hooks.configure({"owner": str(tmp_path), "hooks": declared, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
         [program] = programs(f"{tmp_path}:app")
@@ -481,7 +479,7 @@ def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
         hooks.configure({})
 
 
-def test_a_check_that_is_a_command(tmp_path: Path) -> None:
+def test_command_check_reports_its_result(tmp_path: Path) -> None:
     checks = Checks(Runner())
     flag = tmp_path / "flag"
     command = ["/usr/bin/test", "-e", str(flag)]

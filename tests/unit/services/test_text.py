@@ -1,4 +1,4 @@
-"""What people read of guests' connections and of the passive gateway's way out."""
+"""The texts about conntrackd and the passive gateway's internet access."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ TRACKING = {"state": "running", "active": False, "problem": "", "entries": {"own
 WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 35.0, "through_peer": True}
 
 
-def said(**told: Any) -> services_words.ServicesWords:
+def describe(**told: Any) -> services_words.ServicesWords:
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **told}
-    found = services_words.describe({"services": services, "cluster": {}, "alarms": []})
-    assert found is not None
-    return found
+    summary = services_words.describe({"services": services, "cluster": {}, "alarms": []})
+    assert summary is not None
+    return summary
 
 
 @pytest.mark.parametrize(
-    ("changes", "kind", "words"),
+    ("changes", "kind", "expected"),
     [
         ({}, "ok", "replicated from the active gateway; currently 4."),
         ({"active": True}, "ok", "replicated to the other gateway; currently 17."),
@@ -32,17 +32,17 @@ def said(**told: Any) -> services_words.ServicesWords:
         ({"problem": "nft: refused"}, "warn", "a step failed: nft: refused"),
     ],
 )
-def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> None:
-    found = said(conntrack={**TRACKING, **changes})
-    (row,) = found.rows
+def test_conntrack_status_is_described(changes: dict[str, Any], kind: str, expected: str) -> None:
+    summary = describe(conntrack={**TRACKING, **changes})
+    (row,) = summary.rows
     assert (row.kind, row.name) == (kind, "Guests' connections")
-    assert words in row.text
-    assert bool(found.remedy) is (kind == "warn")
-    assert found.kind == ("warn" if kind == "warn" else "ok")
+    assert expected in row.text
+    assert bool(summary.remedy) is (kind == "warn")
+    assert summary.kind == ("warn" if kind == "warn" else "ok")
 
 
 @pytest.mark.parametrize(
-    ("changes", "kind", "words"),
+    ("changes", "kind", "expected"),
     [
         ({}, "ok", "updates.example port 443 is reachable through the active gateway"),
         ({"through_peer": False}, "ok", "through this gateway's own uplink"),
@@ -51,22 +51,22 @@ def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> N
         ({"state": "lending"}, "ok", "the passive gateway reaches the internet through this gateway"),
     ],
 )
-def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
-    found = said(passive_internet={**WAY, **changes})
-    (row,) = found.rows
+def test_passive_internet_status_is_described(changes: dict[str, Any], kind: str, expected: str) -> None:
+    summary = describe(passive_internet={**WAY, **changes})
+    (row,) = summary.rows
     assert row.kind == kind
-    assert words in row.text
-    assert bool(found.remedy) is (kind == "warn")
+    assert expected in row.text
+    assert bool(summary.remedy) is (kind == "warn")
 
 
-def test_what_is_switched_off_is_not_spoken_of() -> None:
+def test_disabled_features_are_not_described() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
     assert services_words.describe({"services": services, "cluster": {}, "alarms": []}) is None
 
 
-def test_a_service_that_does_not_run_comes_first() -> None:
+def test_stopped_service_takes_precedence_in_the_summary() -> None:
     service = {"name": "dhcp", "state": "failed", "wanted": True, "problem": "it ended", "since_s": 1.0}
-    found = said(services=[service], conntrack={**TRACKING, "state": "absent"})
-    assert found.kind == "bad"
-    assert "service" in found.text
+    summary = describe(services=[service], conntrack={**TRACKING, "state": "absent"})
+    assert summary.kind == "bad"
+    assert "service" in summary.text
