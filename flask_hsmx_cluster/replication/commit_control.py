@@ -8,13 +8,14 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from ..errors import ClusterError, Finding
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
 from . import commit_mode
+from .api import CommitObservation
 from .commit_probe import CommitProbe
 from .connections import Connection, DatabaseFailure, failures
 from .names import SUBSCRIPTION
@@ -102,7 +103,7 @@ class CommitControl:
     def adopt(self, connection: Connection) -> bool:
         """Return the requested mode. Without a request, keep the mode that the server has."""
         if self._request is None:
-            self.request(connection, SUBSCRIPTION in commit_mode.names(connection))
+            self.request(connection, SUBSCRIPTION in commit_mode.read_standby_names(connection))
         return bool(self.synchronous)
 
     def suspend(self) -> None:
@@ -117,7 +118,7 @@ class CommitControl:
         if request and name != request.name:
             self._wake.set()
 
-    def observation(self) -> dict[str, Any]:
+    def observation(self) -> CommitObservation:
         """Return the requested mode, what the last test commit showed, and when."""
         request = self._request or _Request(False)
         return {"synchronous": request.synchronous, "waited": request.waited, "observed_at": request.observed_at}
@@ -185,7 +186,7 @@ class CommitControl:
 
     def _restore_name(self, connection: Connection, request: _Request) -> bool:
         """Put the name back if somebody has changed it, and return whether it is in force."""
-        configured, in_force = commit_mode.names(connection)
+        configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
             return True
@@ -199,7 +200,7 @@ class CommitControl:
         deadline = boot_time_s() + RELOAD_TIMEOUT_S
         while in_force != request.name and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
-            configured, in_force = commit_mode.names(connection)
+            configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
         return in_force == request.name

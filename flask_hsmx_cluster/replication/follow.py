@@ -6,7 +6,7 @@ import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import psycopg
@@ -15,20 +15,23 @@ from psycopg import sql
 from ..errors import ClusterError, cause_of
 from ..logs import Trouble
 from ..sentence import Sentence
+from ..values import write
 from . import continuity, owner_rights, rejoin, subscriptions, timelines
-from .catalog import SchemaMismatch, SharedTable, counterparts, shared_tables
+from .api import FollowStatus, ResyncSummary
+from .catalog import SchemaMismatch, SharedTable, describe_counterparts, shared_tables
 from .connections import Connection, DatabaseFailure, Gateways, connect, failures, fetch_one, snapshot, wait_for_flush
-from .initial_copy import Amount, Copy, complete_indexes, left_s
+from .initial_copy import Copy, CopySize, complete_indexes, estimate_remaining_s
 from .migration import state as migration_state
 from .names import PUBLICATIONS, SCHEMA, slot_name
 from .promotion import Fork
 from .quarantine import archived_copies
 from .row_sql import Rows
 from .scope import Scope
-from .task import BackgroundTask, outcome_of
+from .task import BackgroundTask, Fields, describe_failure
+from .worker_api import ForkPoint
 
 #: How long open transactions of the peer are waited for, s.
-TIMEOUT_S: Final = 600.0
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 _COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
 _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
 log = logging.getLogger(__name__)
@@ -42,50 +45,50 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
     with failures(Sentence("The other gateway's data cannot be copied")):
-        _first_copy(gateways, scope, system, progress)
+        _run_initial_copy(gateways, scope, system, progress)
 
 
-def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     own = gateways.own
     peer = gateways.peer
     publications = [
         name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
     ]
     tables = list(shared_tables(peer, publications, scope).values())
-    ours = list(counterparts(own, tables).values())
+    ours = list(describe_counterparts(own, tables).values())
     subscriptions.forget_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress.step = Sentence("Archiving this gateway's own data")
-    subscriptions.trust(own, (table.oid for table in ours))
-    _archive(own, tables)
-    timelines.note(own, peer)  # the peer's record may refer to another database
+    subscriptions.grant_apply_reads(own, (table.oid for table in ours))
+    _archive_tables(own, tables)
+    timelines.record_position(own, peer)  # the peer's record may refer to another database
     progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
             subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
-        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", TIMEOUT_S) as seen:
+        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S) as peer_snapshot:
             progress.step = Sentence("Copying the other gateway's data")
             began = time.monotonic()
 
-            def report(done: Amount) -> None:
+            def report(done: CopySize) -> None:
                 progress.done = done.rows
                 progress.done_bytes = done.bytes
                 progress.tables_done = done.tables
                 progress.total = max(progress.total, done.rows)
-                progress.left_s = left_s(began, done.bytes, progress.total_bytes)
+                progress.left_s = estimate_remaining_s(began, done.bytes, progress.total_bytes)
 
             copy = Copy(gateways, tables, report)
             total = copy.plan()
             progress.total = total.rows
             progress.total_bytes = total.bytes
             progress.tables = total.tables
-            _clear(gateways, ours)
-            copy.leave_indexes()
-            copy.run(seen)
-            wait_for_flush(peer, seen.position)
+            _clear_tables(gateways, ours)
+            copy.suspend_indexes()
+            copy.run(peer_snapshot)
+            wait_for_flush(peer, peer_snapshot.position)
     except psycopg.errors.LockNotAvailable:
         raise DatabaseFailure(
             Sentence(
@@ -99,7 +102,7 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
     complete_indexes(own, gateways.open_own, ours)
     subscriptions.make_slots(own, scope, gateways.peer_id)
     for name in subscriptions.subscriptions(scope):
-        subscriptions.advance_origin(own, name, seen.position)
+        subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
         migration_state.forget_own_rows(own)
@@ -110,12 +113,12 @@ def _first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progres
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
 
 
-def repair(own: Connection, open_own: Callable[[], Connection]) -> None:
+def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None:
     """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
     complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
 
 
-def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
+def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
     """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
     if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
         return
@@ -125,7 +128,7 @@ def _archive(own: Connection, tables: Iterable[SharedTable]) -> None:
         own.execute(_COPYING)
 
 
-def _clear(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     """Remove all shared rows."""
     own = gateways.own
     left = list(tables)
@@ -155,7 +158,7 @@ class Progress:
     :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
         bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
     :param left_s: time that is left, s; None while it cannot be said.
-    :param rejoined: how the last rejoin went: see :class:`.rejoin.Rejoined`.
+    :param rejoined: the result of the last resync.
     :param first_error: of the attempts that have failed in a row in this term. A retry keeps it.
     """
 
@@ -168,17 +171,17 @@ class Progress:
     tables_done: int = 0
     tables: int = 0
     left_s: float | None = None
-    rejoined: dict[str, Any] | None = None
+    rejoined: ResyncSummary | None = None
     first_error: str = ""
 
 
 @dataclass(frozen=True)
-class Other:
+class PeerToFollow:
     """The peer to follow.
 
     :param dsn: how our server reaches the peer's database.
     :param here: how this process does.
-    :param fork: where its data parted from ours, see :meth:`.worker.Replicator.fork`.
+    :param fork: where its data parted from ours.
     :param stalled: subscriptions whose rows are to be replaced, see :mod:`.subscriptions`.
     """
 
@@ -186,7 +189,7 @@ class Other:
     peer_id: str
     dsn: str = field(repr=False)
     here: str = field(repr=False)
-    fork: dict[str, Any]
+    fork: ForkPoint
     stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
@@ -194,7 +197,7 @@ class Other:
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
-class Following(BackgroundTask):
+class FollowTask(BackgroundTask[FollowStatus]):
     """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: to this gateway's database.
@@ -210,7 +213,7 @@ class Following(BackgroundTask):
         require_same: Callable[[Connection, Connection], None],
         follows: Callable[[], None],
     ) -> None:
-        super().__init__("following", error="", remedy="")
+        super().__init__("following", FollowStatus(error="", remedy=""))
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
@@ -220,11 +223,12 @@ class Following(BackgroundTask):
         self._term = 0
         self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
-    def state(self) -> dict[str, Any]:
+    def state(self) -> FollowStatus:
         under_way = self.under_way()  # first: a task that has ended has left its error
-        return {**asdict(self._progress), **self._state, "under_way": under_way}
+        progress: FollowStatus = write(self._progress)
+        return {**progress, **self._state, "under_way": under_way}
 
-    def begin(self, other: Other) -> dict[str, Any]:
+    def begin(self, other: PeerToFollow) -> FollowStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress.first_error if term == self._term else ""
@@ -240,7 +244,7 @@ class Following(BackgroundTask):
         self._progress = Progress()
         self._state = self._idle
 
-    def _follow(self, other: Other, progress: Progress) -> None:
+    def _follow(self, other: PeerToFollow, progress: Progress) -> None:
         try:
             with failures(Sentence("Replication cannot be started")), self._open() as own, other.connect() as peer:
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
@@ -259,7 +263,7 @@ class Following(BackgroundTask):
         progress.first_error = ""
         progress.step = ""
 
-    def _failed(self, error: Exception) -> dict[str, Any]:
+    def _failed(self, error: Exception) -> Fields:
         """Log through ``Trouble``, because the agent keeps retrying."""
         if self._abandoned:
             return {}
@@ -267,11 +271,11 @@ class Following(BackgroundTask):
         self._trouble.failed(
             f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
         )
-        outcome = outcome_of(error)
+        outcome = describe_failure(error)
         self._progress.first_error = self._progress.first_error or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: Other, progress: Progress) -> None:
+    def _rejoin(self, gateways: Gateways, other: PeerToFollow, progress: Progress) -> None:
         scope = self._scope()
         fork = other.fork
         where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
@@ -281,8 +285,8 @@ class Following(BackgroundTask):
         if any(done.ways[name] == "resume" for name in other.stalled):
             return  # it has not helped
         progress.rejoined = {
-            "ways": done.ways,
-            "reasons": done.reasons,
+            "ways": dict(done.ways),
+            "reasons": list(done.reasons),
             "kept": done.kept,
             "replaced": done.replaced,
             "seconds": round(done.seconds, 3),

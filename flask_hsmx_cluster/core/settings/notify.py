@@ -23,12 +23,12 @@ SEVERITIES = ("info", "warning", "critical")
 MAX_TARGETS = 8
 MAX_RECIPIENTS = 8
 #: Longest password and other text, characters.
-LONGEST = 200
+MAX_TEXT_LENGTH = 200
 #: Longest address, characters.
 MAX_URL_LENGTH = 2000
-#: From this protocol on, a URL may name its format, and may be longer than :data:`LONGEST`.
+#: From this protocol on, a URL may name its format, and may be longer than :data:`MAX_TEXT_LENGTH`.
 URL_PROTOCOL = 6
-_Text = Annotated[str, printable(LONGEST)]
+_Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
 #: Minimum interval between notifications of one alarm: lowest, default and highest, minutes.
 REPEAT_MIN = (1, 30, 1440)
 #: Interval of reminders: lowest (0: never), default and highest, hours.
@@ -76,7 +76,7 @@ class Target:
     @property
     def protocol(self) -> int:
         """The oldest protocol whose gateways accept this target."""
-        return URL_PROTOCOL if len(self.address) > LONGEST or self.address.partition("#")[2] in FORMATS else 4
+        return URL_PROTOCOL if len(self.address) > MAX_TEXT_LENGTH or self.address.partition("#")[2] in FORMATS else 4
 
     def as_dict(self) -> TargetJson:
         """Return the dict form, with the password."""
@@ -88,7 +88,7 @@ class Target:
         return read(cls, row)
 
 
-def shown_address(row: TargetJson) -> str:
+def masked_address(row: TargetJson) -> str:
     """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
     address = row["address"]
     with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None
@@ -132,13 +132,13 @@ def syslog_server(target: Target) -> tuple[str, str, int]:
     return (url.scheme, *_host_and_port(url, _SYSLOG_PORTS[url.scheme]))
 
 
-def _host_and_port(url: SplitResult, usual: int) -> tuple[str, int]:
+def _host_and_port(url: SplitResult, default_port: int) -> tuple[str, int]:
     """Return host and port of a URL that has nothing else."""
     host = url.hostname or ""
-    known = host and host.isascii() and all(sign.isalnum() or sign in ".:-_%" for sign in host)
+    known = host and host.isascii() and all(char.isalnum() or char in ".:-_%" for char in host)
     if not known or host.startswith("-") or url.path or url.query or url.fragment or "@" in url.netloc:
         raise ValueError("no host, or more than a host and a port")
-    port = usual if url.port is None else url.port
+    port = default_port if url.port is None else url.port
     if not 0 < port < 65536:
         raise ValueError("no port")
     return host, port

@@ -51,15 +51,14 @@ class _WorkerSelection(Selection):
     decided: NotRequired[bool]
 
 
-class BulkJob(BackgroundTask):
+class BulkJob(BackgroundTask[BulkState]):
     """Runs one bulk action at a time.
 
     :param record: receives the final state, and before that the state of a job that outlasts :data:`RESULT_TIMEOUT_S`.
     """
 
     def __init__(self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkState], None]) -> None:
-        super().__init__(
-            "sweep",
+        idle = BulkState(
             action="",
             table="",
             batch="",
@@ -76,6 +75,7 @@ class BulkJob(BackgroundTask):
             reasons=[],
             left_s=None,
         )
+        super().__init__("sweep", idle)
         self._worker = worker
         self._active_gateway = active_gateway
         self._record = record
@@ -99,7 +99,7 @@ class BulkJob(BackgroundTask):
                 raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
             self._start(
-                lambda: self._work(action, only),
+                lambda: self._run_action(action, only),
                 action=action,
                 table=only.table,
                 batch=only.batch,
@@ -120,7 +120,7 @@ class BulkJob(BackgroundTask):
             self._thread.join(RESULT_TIMEOUT_S)
         return self.state()
 
-    def _work(self, action: str, only: Filter) -> dict[str, Any]:
+    def _run_action(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
             for _ in range(MAX_PASSES):
                 if not self._reapply_pass(only):
@@ -202,7 +202,11 @@ class BulkJob(BackgroundTask):
 
 
 def _worker_selection(only: Filter) -> _WorkerSelection:
-    selection: _WorkerSelection = {**only.selection(), "state": only.state}
+    selection = _WorkerSelection(
+        state=only.state, table=only.table, batch=only.batch, ids=list(only.ids), upto=only.upto
+    )
+    if only.row:
+        selection["row"] = only.row
     if only.decided:
         selection["decided"] = True
     return selection
