@@ -331,7 +331,7 @@ def reportable_paths(paths: set[bytes] | None) -> list[str] | None:
 def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:
     """Return the common transport: ssh from firmware 5.2.03 on, else the rsync daemon.
 
-    :param own_firmware: this gateway's firmware version; ``there``: the peer's. An unreadable version counts as new.
+    An unreadable version counts as new.
     """
     return (
         "ssh"

@@ -95,7 +95,7 @@ MAX_PENDING_CHANGES = 50
 class FilesManager(WorkerManager[FilesProcess]):
     """Runs the files worker, and lets a passive gateway pull.
 
-    :param wake: has a job run now.
+    :param wake: runs a job now.
     """
 
     def __init__(
@@ -148,7 +148,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- set-up -----------------------------------------------------------------------------------------------
 
     def set_up(self) -> str:
-        """Let the process run and know the role, and exchange keys with the other gateway."""
+        """Start and configure the worker, and exchange keys with the other gateway."""
         try:
             with self._setting_up():
                 return self._set_up()
@@ -345,7 +345,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     # -- full passes --------------------------------------------------------------------------------------------
 
     def run_full_pass(self) -> str:
-        """On the passive gateway: look at everything, and pull what differs."""
+        """On the passive gateway: compare all files, and pull what differs."""
         if self._cluster.role() != "passive" or not self._peer_credentials or not self._configuration:
             return "nothing to pull"
         try:

@@ -182,7 +182,7 @@ class Puller:
     def queue_passes(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
         """Queue passes.
 
-        :param trees: the changed paths by tree name; None requests a full pass. An empty list only tries the way.
+        :param trees: the changed paths by tree name; None requests a full pass. An empty list only tests the link.
         :param repair: compare checksums, because the trees differ although sizes and times match.
         """
         with self._lock:

@@ -25,10 +25,9 @@ ACCESS_REMEDY = Sentence(
 class SyncState:
     """The last known state of both gateways' files.
 
-    :param shown: the worker's last report.
-    :param there: the peer's digests, by tree.
+    :param report: the worker's last report.
+    :param peer_digests: the peer's digests, by tree.
     :param details: what else the peer reports, by tree.
-    :param peer_has_none: the peer declares no directories.
     :param questions: the number of deletions that await approval on the peer, by tree.
     """
 
@@ -45,9 +44,9 @@ class SyncState:
     _reported_at: dict[str, float] = field(default_factory=dict)
 
     def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
-        """Take note of a comparison.
+        """Record a comparison.
 
-        :param now: boot time, s; ``wall``: the same for people.
+        :param now: boot time, s; ``wall``: the same as wall time.
         """
         for name, same in equal.items():
             if same:
@@ -65,7 +64,7 @@ class SyncState:
         return name not in self.details or self.details[name].modes == summary.get("modes")
 
     def record_change(self, names: Iterable[str]) -> None:
-        """Take note that something changed on one gateway: whether both are alike is not known until compared."""
+        """Record a change on one gateway. The trees count as different until the next comparison."""
         for name in names:
             self._equal[name] = False
 
@@ -74,7 +73,7 @@ class SyncState:
         self._reported_at.update(dict.fromkeys(names, now))
 
     def is_synchronised(self, name: str) -> bool:
-        """Return whether both had the same when that was last looked at."""
+        """Return whether both trees were equal at the last comparison."""
         return self._equal.get(name, False)
 
     def differs_since(self, name: str) -> float:
@@ -82,11 +81,11 @@ class SyncState:
         return self._differs_since.get(name, float("inf"))
 
     def synchronised_at(self, name: str) -> str:
-        """Return when both last had the same, for people; empty: not yet."""
+        """Return the wall time at which both trees were last equal; empty if they never were."""
         return self._synchronised_at.get(name, "")
 
     def claim_pull(self, name: str, now: float) -> bool:
-        """Return whether it is time to pull a tree that differs once more, and take note that it is pulled."""
+        """Return whether it is time to pull a tree that differs once more, and count it as pulled."""
         pulled_at = self._pulled_at.get(name, float("-inf"))
         changed_recently = now - self._reported_at.get(name, float("-inf")) < RECENT_CHANGE_AGE_S
         if now - pulled_at < PULL_RETRY_INTERVAL_S or (

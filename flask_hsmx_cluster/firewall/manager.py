@@ -93,7 +93,7 @@ class FirewallManager(Manager):
         )
 
     def maintain_table(self, coming: RevisionState | None = None) -> str:
-        """Bring our own packet rules in line with the settings in force, and those that are about to be."""
+        """Update the agent's table for the settings in force, and for those that are about to be applied."""
         if not self.table.wanted:
             return self.table.apply((), ())
         revisions = [
@@ -130,7 +130,7 @@ class FirewallManager(Manager):
         }
 
     def preflight(self, report: Report) -> None:
-        """Add what the kernel lets in, and in a cluster of two what came of trying the ports in both directions."""
+        """Add findings about the kernel's rules and, if there is a peer, about the ports in both directions."""
         services = self._services()
         peers = self._peers()
         report.add("firewall", self._check_kernel_rules(services, peers)[0])
@@ -179,7 +179,7 @@ class FirewallManager(Manager):
         return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
-        """Try each other's ports over every link."""
+        """Probe the ports in both directions over every link."""
         cluster = self._cluster
         settings = cluster.require_settings()
         own_id = cluster.node_id

@@ -37,7 +37,7 @@ class Nftables(Protocol):
 
 
 class NftTable:
-    """Keeps the table as it is to be. Thread-safe.
+    """Keeps the table up to date. Thread-safe.
 
     :param wanted: False: there is none, and one that a former configuration has left is removed.
     """
@@ -53,7 +53,7 @@ class NftTable:
         self._problem: ClusterError | None = None
 
     def apply(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
-        """Bring the table in line; return what was done, in words.
+        """Set, restore or remove the table; return a text for the job's status.
 
         :param sources: the other gateway's addresses; none: there is no table.
         """
@@ -125,7 +125,7 @@ class NftTable:
 
 
 def sources_of(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
-    """Return the other gateway's addresses in revisions of the settings, None among them left out."""
+    """Return the other gateway's addresses in these revisions of the settings."""
     addresses = [
         peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)
     ]

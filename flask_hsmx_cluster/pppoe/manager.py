@@ -49,7 +49,7 @@ _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it
 class PPPoEManager(Manager):
     """Watches the connections and runs operators' commands.
 
-    :param services: knows the process that dials.
+    :param services: runs the worker that dials.
     """
 
     DORMANT_JOBS = (PPPOE_JOB,)
@@ -70,7 +70,7 @@ class PPPoEManager(Manager):
         self._standby_since: float | None = None
         self._checked_at = float("-inf")
         self._obstacle: Alarm | None = None
-        #: When the peer last told its sessions.
+        #: When the peer last reported its sessions.
         self._reported_at: float | None = None
         #: The sessions that the peer reported last.
         self._peer_sessions: list[Session] = []

@@ -40,7 +40,7 @@ MARGIN_S = 0.1
 DIAL_TIMEOUT_S = 40.0
 #: Waits between two attempts, s: the first, and the longest. It doubles, and varies by a fifth.
 REDIAL_DELAYS_S = (1.0, 60.0)
-#: ... after a refused password: providers close an account that asks too often.
+#: The same after a refused password: providers lock an account that tries too often.
 REFUSED_DELAYS_S = (15.0, 600.0)
 #: An active gateway without a session is an alarm after this time, s, or as soon as it is known why.
 ALARM_DELAY_S = 15.0
@@ -292,7 +292,7 @@ class PPPoE(Participant):
                 threading.Event().wait(1)
 
     def _reconcile(self, now: float) -> float:
-        """Do what is due. Returns when to look again (boot time, s)."""
+        """Dial and disconnect as wanted. Return when to poll again (boot time, s)."""
         next_polls = [now + 60]
         for dialler in self._all_diallers():
             next_polls.append(dialler.poll(now) if dialler.pppd is not None else now + 60)
@@ -300,7 +300,7 @@ class PPPoE(Participant):
         for dialler in self._leaving:
             dialler.release(now)
             next_polls.append(now + 0.05)
-        # Under another name, or on another port, it is still the same account, or the same wire.
+        # Under another name, or on another port, it is still the same account, or the same line.
         busy = {name for dialler in self._leaving for name in (dialler.connection.name, dialler.connection.port)}
         for dialler in self._diallers.values():
             if not self._should_dial(dialler):

@@ -63,13 +63,13 @@ def quoted(text: str) -> str:
 def options(connection: Connection, privileged: bool) -> str:
     """Return the options file of a connection.
 
-    :param privileged: pppd runs as root; otherwise what only root may say is in the file :data:`PEER_FILE`.
+    :param privileged: pppd runs as root; otherwise the privileged options are in the file :data:`PEER_FILE`.
     """
     size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
     lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
     lines += [
         f"pppoe-padi-timeout {DISCOVERY_TIMEOUT_S}",
-        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # behind the port it ignores them
+        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # pppd ignores both if they follow the port
         f"nic-{connection.port}",
         "nodetach",
         "maxfail 1",
@@ -256,7 +256,7 @@ class Pppd:
     """A pppd process. Use it from one thread, which must outlive it; any thread may call :meth:`kill`.
 
     :param program: path of pppd.
-    :param directory: where the options file goes; ours alone.
+    :param directory: where the options file goes; no other program uses it.
     """
 
     def __init__(self, connection: Connection, program: str, directory: Path) -> None:

@@ -47,7 +47,7 @@ def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> 
 def check_probe_results(
     results: Iterable[PortResult], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
 ) -> Iterator[Finding]:
-    """Which ports are closed in this direction?
+    """Yield a finding for each port that is closed in this direction.
 
     Nothing need listen for files where none are declared, and the rsync daemon listens in a cluster only.
 
@@ -99,7 +99,7 @@ def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config
 def check_heartbeats(
     heard: Sequence[str], routes: Mapping[str, PeerRoute], port: int, sender: str, receiver: str
 ) -> Iterator[Finding]:
-    """Over which links do heartbeats not arrive?
+    """Yield a finding for each link over which heartbeats do not arrive.
 
     :param heard: kinds of links over which the receiver hears the sender.
     :param routes: as the sender has them.

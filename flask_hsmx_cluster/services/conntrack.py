@@ -82,11 +82,11 @@ class Reception:
         self._without_packet: Counter[str] = Counter()
 
     def reset_counters(self) -> None:
-        """Take note that the counters begin at zero. A silence lasts until something arrives."""
+        """Record that the counters begin at zero. A silence lasts until something arrives."""
         self._before = {}
 
     def record_counters(self, current: Mapping[str, Received]) -> None:
-        """Take the counters, by port."""
+        """Record the counters of one poll, by port."""
         self._without_message += bool(current)
         for port, counters in current.items():
             before = self._before.get(port, Received())
@@ -97,7 +97,7 @@ class Reception:
 
     @property
     def hears(self) -> bool:
-        """Whether messages have arrived between the last two looks, on any link."""
+        """Whether messages have arrived between the last two polls, on any link."""
         return not self._without_message
 
     def silent(self) -> list[str]:
@@ -266,7 +266,7 @@ class ConnectionTracking(Participant):
         setup = self._setup
         try:
             self._own = nftables.own_addresses()
-            self._load_rules()  # from the first moment on; the kernel loads the module nf_conntrack for them
+            self._load_rules()  # first, because they make the kernel load nf_conntrack
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.configuration.touch(mode=0o600)
             setup.configuration.write_text(
@@ -294,7 +294,7 @@ class ConnectionTracking(Participant):
             self._heard_at = None
 
     def _initialize_daemon(self) -> None:
-        """Do what is due after conntrackd has started."""
+        """Resynchronise a conntrackd that has just started."""
         if self._active:
             self._run_command_or_kill("-R", "-B")
         else:
@@ -360,7 +360,7 @@ class ConnectionTracking(Participant):
                 process.kill()
                 process.wait()
         if self._setup is not None:
-            with suppress(ClusterError):  # they are not there if nft is not
+            with suppress(ClusterError):  # without nft there are no rules
                 nftables.replace_table(TABLE, "")
 
     # -- its commands ---------------------------------------------------------------------------------------------

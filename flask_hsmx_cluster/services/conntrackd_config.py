@@ -190,7 +190,7 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
 
 
 def hold_commands(on: bool) -> str:
-    """Return the nft commands that hold packets of unknown connections back for :data:`HOLD_TIMEOUT_S`, or release them."""
+    """Return the nft commands that hold packets of unknown connections back for a while, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
         lines += f"add element inet {TABLE} held {{ ipv4 timeout {HOLD_TIMEOUT_S}s, ipv6 timeout {HOLD_TIMEOUT_S}s }}\n"

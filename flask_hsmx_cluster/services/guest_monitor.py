@@ -21,12 +21,12 @@ from .api import GuestCheckStatus, ProbeResult
 from .config import GuestCheck, ServicesConfig
 from .peer_api import GetGuestChecks, PeerGuestCheck, PeerGuestChecks
 
-#: Findings are judged this often while something fails, and while all is well, s.
+#: Results are evaluated this often while something fails, and while all is well, s.
 POLL_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 5.0
-#: The passive gateway is asked this often while all is well, s; else at each look.
+#: The passive gateway is asked this often while all is well, s; otherwise at each poll.
 PEER_POLL_INTERVAL_S = 10.0
-#: A finding takes this long from one gateway's probe to the other one's judgement, s.
+#: A result takes this long from one gateway's probe to the other one's evaluation, s.
 MAX_LAG_S = 3.0
 #: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
 FAILURE_EXPIRY_S = 600.0
@@ -84,7 +84,7 @@ def find_failover_obstacle(check: GuestCheck, faults: Faults, own_results: Resul
 
 
 class GuestMonitor:
-    """Judges on the active gateway, and answers on the passive one.
+    """Decides about a failover on the active gateway, and reports its results on the passive one.
 
     :param get_results: returns this gateway's findings.
     """
@@ -112,12 +112,12 @@ class GuestMonitor:
         self._standby_bad: set[str] = set()
 
     def every_s(self) -> float:
-        """Return the time until the next look."""
+        """Return the time until the next poll."""
         troubled = self._failed or any(row["served"]["problem"] for row in self._get_results())
         return POLL_INTERVAL_S if troubled else IDLE_INTERVAL_S
 
     def poll(self) -> str:
-        """Compare both gateways' findings, and tell the decision core what is worth a failover."""
+        """Compare both gateways' results, and report the faults that a failover would fix."""
         now = boot_time_s()
         own_results = self._own_results(active=True)
         if not own_results:

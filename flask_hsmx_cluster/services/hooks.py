@@ -109,7 +109,7 @@ class Runner:
         :raises CommandFailed: it cannot be started.
         """
         if not self._process_lock.acquire(blocking=False):
-            return  # another thread is at it
+            return  # another thread is starting or stopping it
         try:
             if self._program is not None:
                 if self._program.code() is None:

@@ -67,7 +67,7 @@ class ManagedService:
         return self.service.start, self.service.stop, self.service.status
 
     def set_running(self, runs: bool) -> None:
-        """Note that it runs now, or not."""
+        """Record whether it runs."""
         if runs is not self.runs:
             self.runs = runs
             self.since = boot_time_s()
@@ -80,7 +80,7 @@ class ManagedService:
         self.failures = min(self.failures + 1, 10)
 
     def poll(self, now: float) -> None:
-        """See whether it runs.
+        """Check whether it runs.
 
         :param now: boot time, s.
         """
@@ -123,7 +123,7 @@ class ManagedService:
         self.inspected_at = now
 
     def proof(self, max_age_s: float) -> Proof:
-        """Return whether it is as a takeover needs it on the passive gateway."""
+        """Return the passive gateway's proof that a takeover could start it."""
         name = self.service.name
         runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
@@ -302,7 +302,7 @@ class FirmwareServices(Participant):
             raise CommandFailed(joined(failed), _RETRIED)
 
     def _start_service(self, managed: ManagedService) -> None:
-        with self._lock:  # once it may not run any more, nothing starts it
+        with self._lock:  # so that a stop cannot come between the check and the start
             if not self._should_run(managed):
                 return
             if managed.service.run:

@@ -98,7 +98,7 @@ class Orchestrator:
     def configure(self, setups: Mapping[str, Mapping[str, object]]) -> None:
         """Give each participant its part of the set-up, by name, and wait for it.
 
-        :raises ClusterError: the first refusal; the others have theirs.
+        :raises ClusterError: the first error; the other participants are still configured.
         """
         submitted = []
         for executor in self._executors:
@@ -221,7 +221,7 @@ class Orchestrator:
     def _wait(self, future: Future[None], deadline: float, ticking: Stage | None) -> bool:
         """Wait for a step, unless the agent wants something else meanwhile; False: it was too slow.
 
-        :param ticking: the others are looked after meanwhile, at this stage.
+        :param ticking: the other participants get ticks meanwhile, at this stage.
         """
         done = threading.Event()
 
@@ -251,7 +251,7 @@ class Orchestrator:
             if stage.activates:
                 executor.await_aborts()  # a late one would stop what this step starts, for the whole term
             if stage.activates != self._wanted[0].activates:
-                return  # the participant was busy until the role went another way
+                return  # the role has changed again while the step was queued
             try:
                 participant.tick(boot_time_s()) if step == "tick" else getattr(participant, step)()
             except Exception as error:

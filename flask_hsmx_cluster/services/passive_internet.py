@@ -40,7 +40,7 @@ _PROBE_TIMEOUT_S = 5.0
 class PassiveInternetConfig:
     """The configuration of the participant *passive_internet*.
 
-    :param marker: a file that is there while anything of ours may be in the kernel.
+    :param marker: a file that is there while our route or rules may be in the kernel.
     :param target: host and port that the passive gateway has to reach.
     """
 
@@ -219,7 +219,7 @@ class PassiveInternet(Participant):
     # -- the outside ------------------------------------------------------------------------------------------------
 
     def _probe_target(self, setup: PassiveInternetConfig) -> None:
-        """See whether the target answers."""
+        """Connect to the target, and record the result."""
         began = time.monotonic()
         try:
             with socket.create_connection(setup.target, timeout=_PROBE_TIMEOUT_S) as connection:

@@ -119,7 +119,7 @@ class Program:
     def succeed(self, limit_s: float) -> None:
         """Wait for its end.
 
-        :raises CommandFailed: it was not done in time, or said that it failed.
+        :raises CommandFailed: it timed out, or exited with an error.
         """
         code = self.wait(limit_s)
         if code:

@@ -83,7 +83,7 @@ class ServicesWorker:
                 self._timeout_changed.wait(self._watchdog_timeout_s - silent_s + 0.001)
                 self._timeout_changed.clear()
             elif not confirmed or select.select([self._fast_socket], [], [], 0)[0]:
-                confirmed = True  # unless this process was late, and not the agent
+                confirmed = True  # check once more: this process may have been late, not the agent
                 time.sleep(0.005)
             else:
                 if self._orchestrator.stop_now():
@@ -117,7 +117,7 @@ class ServicesWorker:
         last_message, at = self._last_errors.get(name, ("", float("-inf")))
         now = boot_time_s()
         if step == "tick" and (last_message == error.message or now - at < REPORT_INTERVAL_S):
-            return  # again, perhaps in other words
+            return  # a repetition, even if its text differs
         self._last_errors[name] = error.message, now
         self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 

@@ -439,7 +439,7 @@ def test_the_next_member_is_asked_and_remembered(authority: Authority, serve: An
     with client(make_config(authority, port, server.port)) as etcd:
         etcd.look()
         assert etcd.hold("/k", "a", 6)
-        assert etcd._first == 1
+        assert etcd._member_index == 1
 
 
 def test_closed_idle_connection_is_reopened(authority: Authority, serve: Any) -> None:

@@ -374,7 +374,7 @@ def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
 
 def test_only_equal_digests_count_as_synchronised() -> None:
     sync_state = SyncState(
-        shown={
+        report={
             "trees": {
                 "a": {"digest": "d", "files": 1, "size": 1, "left_out": 0, "unreadable": (), "unreadable_count": 0}
             }

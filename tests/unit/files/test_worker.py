@@ -58,13 +58,17 @@ def test_file_count_waits_for_the_first_scan(tmp_path: Path) -> None:
 def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module, limit in ((worker, "LAST_WRITES_S"), (worker, "RECENT_S"), (participant, "WAITED_S")):
+    for module, limit in (
+        (worker, "DELIVERY_TIMEOUT_S"),
+        (worker, "RECENT_WRITE_AGE_S"),
+        (participant, "STEP_TIMEOUT_S"),
+    ):
         monkeypatch.setattr(module, limit, 600.0)
     state = tmp_path_factory.mktemp("state")
     root = tmp_path_factory.mktemp("leases")
     agent_socket = cast(AgentSocket, FakeSocket())
     files_worker = FilesWorker(agent_socket, agent_socket)
-    files = participant.DeclaredFiles(Transition(at=float("inf")))
+    files = participant.FileSync(Transition(at=float("inf")))
     files_worker.configure(
         Configure(
             files=Files((Tree("leases", str(root)),)).to_json(),
@@ -92,7 +96,7 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
 
 @pytest.mark.parametrize(("used_s", "waited_s"), [(0.0, 0.45), (0.5, 0.25), (0.9, 0.0)])
 def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float) -> None:
-    files = participant.DeclaredFiles(Transition(at=100.0))
+    files = participant.FileSync(Transition(at=100.0))
     limits = list[float]()
     monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
     monkeypatch.setattr(files, "_request_step", lambda _request_step, limit_s: limits.append(limit_s))

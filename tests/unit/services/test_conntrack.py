@@ -159,14 +159,14 @@ def generated(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return run(*argv, stdin=stdin, timeout_s=STARVED * timeout_s)
 
     monkeypatch.setattr(nftables, "run", recorded)
-    monkeypatch.setattr(conntrack, "probe", lambda _links: None)
+    monkeypatch.setattr(conntrack, "send_probes", lambda _links: None)
     return lines
 
 
 @pytest.fixture
 def tracking(generated: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
     """A participant whose time limits do not run out on a starved machine."""
-    for limit in ("_READY_S", "_MAX_HELD_S", "_COMMIT_WAITED_S"):
+    for limit in ("_START_TIMEOUT_S", "_MAX_HOLD_S", "_COMMIT_WAIT_TIMEOUT_S"):
         monkeypatch.setattr(conntrack, limit, 600.0)
     participant = ConnectionTracking()
     yield participant

@@ -231,7 +231,7 @@ def test_calls_do_not_wait_for_the_search_for_leftover_processes(
     runner.ensure_running()
     assert runner._program is not None
     runner._program.wait(20)
-    monkeypatch.setattr(hooks, "end_left_behind", lambda mark: looking.set() or looked.wait(10))
+    monkeypatch.setattr(hooks, "kill_leftovers", lambda mark: looking.set() or looked.wait(10))
     keeper = threading.Thread(target=runner.ensure_running, daemon=True)
     keeper.start()
     assert looking.wait(20)

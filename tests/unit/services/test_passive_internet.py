@@ -26,7 +26,7 @@ class Kernel:
 
     def __init__(self) -> None:
         self.table = self.route = ""
-        self.route = "dev sync0 "
+        self.route_lookup = "dev sync0 "
 
     def run(self, *argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
         if argv[0] == "nft":
@@ -38,7 +38,7 @@ class Kernel:
             self.route = ""
         else:
             assert argv[:3] == ("ip", "route", "get")
-            return f"{argv[3]} {self.route}"
+            return f"{argv[3]} {self.route_lookup}"
         return ""
 
 
@@ -140,7 +140,7 @@ def test_status_reports_whether_the_target_is_reachable(tmp_path: Path, kernel: 
         participant.after_passive()
         assert probe(participant, 0) == "reachable"
         assert participant.status()["through_peer"] is True
-        kernel.route = "dev lo "
+        kernel.route_lookup = "dev lo "
         assert probe(participant, 100) == "reachable"
         assert participant.status()["through_peer"] is False
     assert probe(participant, 200) == "unreachable"

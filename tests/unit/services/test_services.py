@@ -427,8 +427,8 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         assert within(60, lambda: [item["state"] for item in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]
-        monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
-        assert within(20, lambda: runner._again_s == 3600), "from the next answer on"
+        monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
+        assert within(20, lambda: runner._restart_delay_s == 3600), "from the next answer on"
         os.kill(program, signal.SIGKILL)
         assert within(60, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
@@ -437,7 +437,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         assert "hooks_app" not in str(hooks.status()["alarms"])
         monkeypatch.setattr(services_hooks, "MAX_LOAD_S", 0.0)
         assert "hooks_app" in str(hooks.status()["alarms"]), "that nobody is called is known"
-        runner._again_s = 0.0
+        runner._restart_delay_s = 0.0
 
         def again() -> bool:
             hooks.tick(boot_time_s())
@@ -452,7 +452,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
 
 def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """What a callable has forked keeps the connection open, and would be taken for the process that is gone."""
-    monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
+    monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
     app = tmp_path / "hooked.py"
     app.write_text(
         "import os, signal\nfrom flask import Flask\nfrom flask_hsmx_cluster import HSMXCluster\n"

@@ -1,0 +1,80 @@
+"""The files managers of two gateways, with real workers and sealed requests. No file is transferred."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.files.config import Files, Tree
+from flask_hsmx_cluster.files.manager import FilesManager
+from flask_hsmx_cluster.files.process import FilesProcess
+from flask_hsmx_cluster.files.worker_api import Pull
+from tests.unit.gateways import Gateway, World
+from tests.waiting import within
+
+pytestmark = pytest.mark.skipif(
+    not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client"
+)
+
+
+class OfflineWorker(FilesProcess):
+    """Records pulls instead of running them: the gateways' addresses do not exist."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.pulls: list[Pull] = []
+
+    def send(self, request: Any, timeout_s: float | None = None) -> Any:
+        if isinstance(request, Pull):
+            return self.pulls.append(Pull.from_json(request.to_json()))
+        return super().send(request, timeout_s)
+
+
+@pytest.fixture
+def workers() -> Iterator[list[OfflineWorker]]:
+    workers = [OfflineWorker(), OfflineWorker()]
+    yield workers
+    for worker in workers:
+        worker.stop()
+
+
+def start_manager(gateway: Gateway, worker: OfflineWorker, root: Path) -> FilesManager:
+    root.mkdir()
+    (root / "page").write_text("same")
+    config = replace(gateway.config, files=Files((Tree("portal", str(root)),)).to_json())
+    agent = gateway.agent
+    manager = FilesManager(agent.cluster, config, gateway.store, gateway.heartbeat, agent.rpc, worker, agent.wake)
+    agent.add(manager).set_up()
+    return manager
+
+
+def state_of(manager: FilesManager) -> str:
+    return manager.status()["trees"][0]["state"]
+
+
+def test_equal_trees_are_synchronised_and_a_change_is_pulled(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    active = start_manager(world.a, workers[0], tmp_path / "active")
+    passive = start_manager(world.b, workers[1], tmp_path / "passive")
+    assert within(20, lambda: passive.compare() and state_of(passive) == state_of(active) == "synchronised")
+    (tmp_path / "active" / "new").write_text("x")
+    expected = Pull(
+        routes=[("10.9.0.2", "10.9.0.1"), ("10.8.0.2", "10.8.0.1")], trees={"portal": ["new"]}, repair=False
+    )
+    assert within(20, lambda: active.report_changes() and expected in workers[1].pulls)
+
+
+def test_peer_without_files_is_reported_as_undeclared(
+    world: World, workers: list[OfflineWorker], tmp_path: Path
+) -> None:
+    passive = start_manager(world.b, workers[1], tmp_path / "passive")
+    assert within(20, lambda: passive.compare() and state_of(passive) == "undeclared")
+    with pytest.raises(RequestRefused, match="declares no files"):
+        world.a.service.files_sync()
