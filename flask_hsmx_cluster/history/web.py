@@ -15,7 +15,7 @@ from ..replication.quarantine.masking import mask_event
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, call, page, send
+from ..web.page import Answer, page, send
 from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS

@@ -146,7 +146,9 @@ def coverage() -> Output:
 def _print_coverage(coverage: Coverage) -> None:
     for table in coverage.tables:
         rows = f" – rows: {table.rows}" if table.rows else ""
-        echo(f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing(table.kind)}{rows} ({table.why})")
+        echo(
+            f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing(table.kind)}{rows} ({table.why})"
+        )
         for field in table.fields:
             why = f" ({field.why})" if field.why else ""
             key = ", key" if field.key else ""

@@ -155,6 +155,7 @@ class FakeAgent(RehearsalVerbs):
                 "firmware": "5.2.03",
                 "version": "0.1.0",
                 "protocol": 1,
+                "agent_up_s": 600.0,
             },
             "peer": self.peer,
             "cluster": {
@@ -384,11 +385,11 @@ class FakeAgent(RehearsalVerbs):
     def verb_firewall(self, peers: list[str]) -> Json:
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
-        some = services(firmwares, **self.file_ports)
-        firewall = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
+        port_services = services(firmwares, **self.file_ports)
+        firewall = rules_for(port_services, [Peer(ip_address(address)) for address in peers] or known)
         return {
             "rules": [rule.as_dict() for rule in firewall],
-            "services": [service.as_dict() for service in some],
+            "services": [service.as_dict() for service in port_services],
             "nftables": firewall_rules.nftables(firewall),
             "iptables": firewall_rules.iptables(firewall),
             "firmware": "5.2.03",
@@ -414,7 +415,7 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_restore_revision(self.revision - 1)
 
     def verb_confirm_settings(self, revision: int | None = None) -> Json:
-        return {"revision": self.revision, "delivered": self.delivered, "unprobed": []}
+        return {"revision": self.revision, "delivered": self.delivered, "unprobed": 0}
 
     def verb_create(self, settings: Json) -> Json:
         if self.settings is not None:
@@ -578,9 +579,9 @@ class FakeAgent(RehearsalVerbs):
         return {"sets": self.aside[self._gateway(node)], "database": "hsmx", "node": node or OWN_ID}
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        (gone,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
-        self.aside[node or OWN_ID].remove(gone)
-        return gone
+        (deleted,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
+        self.aside[node or OWN_ID].remove(deleted)
+        return deleted
 
     def verb_verify(self) -> Json:
         self.verified = {**NOT_COMPARED, "under_way": True, "began_at": "2030-05-06T07:08:09+00:00"}
@@ -881,9 +882,16 @@ def data_status(**changes: Any) -> Json:
 
 def following_status(**progress: Any) -> Json:
     """Return the data of a passive gateway that follows, or with ``progress`` is on the way to."""
-    going = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
+    following = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
     streams = [
-        {"name": name, "enabled": True, "worker_pid": 4711, "origin_lsn": "0/1A2B3C8", "error_count": 0}
+        {
+            "name": name,
+            "enabled": True,
+            "worker_pid": 4711,
+            "origin_lsn": "0/1A2B3C8",
+            "reported_lsn": "0/1A2B3C8",
+            "error_count": 0,
+        }
         for name in ("hsmx_cluster", "hsmx_cluster_bulk")
     ]
     return data_status(
@@ -892,7 +900,7 @@ def following_status(**progress: Any) -> Json:
         writable=False,
         synchronous_standby="",
         streams=[] if progress else streams,
-        following=going,
+        following=following,
     )
 
 
@@ -902,6 +910,7 @@ def peer_status() -> Json:
         "name": "gateway-b",
         "role": "passive",
         "heard_ms": 62.0,
+        "patience_ms": 500,
         "health": [],
         "maintenance": False,
         "firmware": "5.2.03",

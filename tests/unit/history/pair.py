@@ -63,7 +63,8 @@ class Pair:
             gateway.store.record(kind, severity, text, evidence)
 
     def job(self, name: str, job: str) -> Any:
-        return self.ask(name, "periodic_jobs")[job][1]()
+        with self.on(name) as gateway:
+            return gateway.jobs()[job][1]()
 
     def run(self, minutes: int) -> None:
         for _ in range(minutes):

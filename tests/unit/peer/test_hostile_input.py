@@ -20,7 +20,9 @@ from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
 from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.join import Joining, _Conversation
+from flask_hsmx_cluster.peer.join import JoinManager, _Conversation
+from flask_hsmx_cluster.peer.own_facts import describe_self
+from flask_hsmx_cluster.values import write
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, settings_of_one, without_real_links
 
 DEEP = b"[" * 100_000
@@ -126,7 +128,7 @@ def test_a_joiner_that_asks_for_echoes_again_and_again_gets_one_at_a_time(monkey
         cluster = world.b.agent.cluster
         joiner = pairing.Joiner(cluster.node_id, pairing.code_hash(code))
         joiner.on_offer(post(joiner.hello()))
-        facts = cluster.facts(cluster.heartbeat.ports()).to_dict()
+        facts = write(describe_self(cluster, world.b.heartbeat, world.b.config))
         for _ in range(5):
             for verb, arguments in (("introduce", {"facts": facts, "ends": ENDS_OF_B}), ("echo", {"token": "5" * 64})):
                 asked = json.dumps({"verb": verb, "arguments": arguments}).encode()
@@ -153,7 +155,7 @@ def test_an_answer_of_a_gateway_with_a_code_that_makes_no_sense_fails_the_join(a
     joiner: Any = _Talk(answer)
     talk = _Conversation(joiner, lambda *words: b"", None, 80, "/pair")  # type: ignore[arg-type]
     with pytest.raises(PairingFailed, match="invalid"):
-        Joining._echo(talk, {}, 5555)
+        JoinManager._exchange_echoes(talk, {}, 5555)
 
 
 def ended(kind: type[WorkerProcess], said: bytes) -> WorkerProcess:

@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.peer import path_mtu
-from flask_hsmx_cluster.peer.path_mtu import OverEthernet
+from flask_hsmx_cluster.peer.path_mtu import EthernetProbe
 from flask_hsmx_cluster.settings import sync
 from tests.unit.gateways import FakeHeartbeat, Gateway, World, deliver
 
@@ -23,9 +23,9 @@ def arriving(world: World, monkeypatch: pytest.MonkeyPatch) -> Arriving:
     """The largest probe of each round, by port."""
     sizes: Arriving = {"sync0": cycle([1500]), "backup0": cycle([9000])}
     monkeypatch.setattr(FakeHeartbeat, "peer_macs", lambda _self: dict.fromkeys(sizes, "02:00:00:00:00:09"))
-    monkeypatch.setattr(OverEthernet, "send", lambda _self, _token: 9000)
-    monkeypatch.setattr(OverEthernet, "listener", lambda self: nullcontext(self.port))
-    monkeypatch.setattr(path_mtu, "largest", lambda port, *_: next(sizes[port]))
+    monkeypatch.setattr(EthernetProbe, "send", lambda _self, _token: 9000)
+    monkeypatch.setattr(EthernetProbe, "listener", lambda self: nullcontext(self.port))
+    monkeypatch.setattr(path_mtu, "receive_largest_probe", lambda port, *_: next(sizes[port]))
     world.a.heartbeat.path_states = world.b.heartbeat.path_states = {"sync": "up", "backup": "up"}
     return sizes
 
@@ -64,7 +64,7 @@ def test_lost_packets_are_no_black_hole(world: World, arriving: Arriving, rounds
 
 def test_an_older_partner_is_not_judged(world: World, arriving: Arriving) -> None:
     measured(world)
-    del world.b.agent.rpc._handlers["probe_mtu"]
+    del world.b.agent.rpc.handlers._declarations["probe_mtu"]
     assert measured(world) == ([], "sync")
 
 
@@ -101,7 +101,7 @@ def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pyt
     world.edited("A", boot_hold_s=7)
     role = "passive"
     assert alarmed() == [], "not at the first attempt"
-    monkeypatch.setattr(sync, "UNDELIVERED_S", 0)
+    monkeypatch.setattr(sync, "UNDELIVERED_ALARM_DELAY_S", 0)
     assert alarmed() == ["A", "B"]
     assert not world.a.service.status()["readiness"]["ready"]
     with pytest.raises(RequestRefused, match="revision 3 have not reached B"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,11 +10,12 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster import user
-from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.errors import ChecksFailed, RequestRefused
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.rehearsal import manager, run
 from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
 from flask_hsmx_cluster.rehearsal.manager import RehearsalManager
+from flask_hsmx_cluster.rehearsal.peer_api import ExchangeLogbooks
 
 from ..gateways import ENDS_OF_B
 from .examples import sheet as example
@@ -84,7 +86,7 @@ def test_an_obstacle_on_either_gateway_refuses_it(stage, name, status, words):
     with pytest.raises(ChecksFailed, match=words):
         stage.service("A").rehearsal_begin()
     assert stage.active() == "A"
-    assert stage.service("A")._rehearsals._logbook.book.sheets == ()
+    assert stage.manager("A")._logbook.book.sheets == ()
 
 
 def test_a_second_one_is_refused_on_both_gateways(stage):
@@ -95,7 +97,7 @@ def test_a_second_one_is_refused_on_both_gateways(stage):
 
 
 def test_an_older_or_dead_gateway_refuses_it(stage, world):
-    del world.b.agent.rpc._handlers["rehearsals"]
+    del world.b.agent.rpc.handlers._declarations["rehearsals"]
     with pytest.raises(ChecksFailed, match="version cannot rehearse"):
         world.a.service.rehearsal_begin()
     assert [found["key"] for found in world.a.service.rehearsal()["obstacles"]] == ["version"]
@@ -129,8 +131,9 @@ def test_a_gateway_that_leaves_guests_unanswered_loses_the_role_and_raises_an_al
     ],
 )
 def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state, result):
+    kea = {"name": "kea", "state": state, "problem": "No pool."}
     stage.change_status(
-        "B", services={"stage": stage_name, "services": [{"name": "kea", "state": state, "problem": "No pool."}]}
+        "B", services={"stage": stage_name, "problem": "", "services": [kea], "checks": [], "hooks": []}
     )
     sheet = stage.rehearse(fail_back=False)
     assert [(row["gateway"], row["name"], row["state"]) for row in sheet["services"]] == [("B", "kea", result)]
@@ -148,11 +151,11 @@ def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state
 )
 def test_the_data_has_to_be_equal(stage, table, equal):
     table = {"table": "voucher", "rows": 9, "equal": True, "differing": [], "unsettled": 0, "incomplete": False} | table
-    states = {
-        "data_verify": {"under_way": True, "result": None},
-        "data_look": {"verify": {"under_way": False, "result": {"tables": [table]}}},
-    }
-    stage.service("A")._rehearsals._data = SimpleNamespace(shared=True, ask_passive=states.get)
+    stage.manager("A")._comparer = SimpleNamespace(
+        shared=True,
+        start_comparison=lambda: {"under_way": True, "result": None},
+        get_comparison=lambda: {"under_way": False, "result": {"tables": [table]}},
+    )
     sheet = stage.rehearse()
     assert (sheet["data"]["equal"], sheet["data"]["rows"]) == (equal, 9)
     assert sheet["result"] == ("passed" if equal else "failed")
@@ -170,16 +173,16 @@ def test_it_can_be_stopped_from_the_other_gateway(stage):
 
 
 def test_the_way_back_cannot_be_stopped(stage, monkeypatch):
-    there = stage.service("A")._rehearsals._there
-    hand_over = there.hand_over
+    peer = stage.manager("B")._local
+    hand_over = peer.hand_over
 
     def refuse_once():
-        there.hand_over = hand_over
+        peer.hand_over = hand_over
         stage.service("A").rehearsal_stop()
         raise RequestRefused("A is not ready yet.")
 
-    there.hand_over = refuse_once
-    monkeypatch.setattr(run, "RETURN_S", 60.0)
+    peer.hand_over = refuse_once
+    monkeypatch.setattr(run, "FAILBACK_TIMEOUT_S", 60.0)
     stage.mute.add("B")
     assert stage.rehearse()["result"] == "failed"
     assert stage.active() == "A"
@@ -225,10 +228,10 @@ def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world, m
 def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, monkeypatch):
     stage.begin_and_hold()
     world.cut = True
-    monkeypatch.setattr(manager, "ABANDONED_S", 1e6)
+    monkeypatch.setattr(manager, "CONDUCTOR_TIMEOUT_S", 1e6)
     assert stage.tend("B") == "a rehearsal is under way"
     assert not stage.alarms("B")
-    monkeypatch.setattr(manager, "ABANDONED_S", 0.0)
+    monkeypatch.setattr(manager, "CONDUCTOR_TIMEOUT_S", 0.0)
     stage.tend("B")
     assert stage.alarms("B") == ["Rehearsal 1 failed. A stopped answering during the rehearsal."]
 
@@ -243,8 +246,8 @@ def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, mon
     ],
 )
 def test_a_malformed_logbook_is_refused(world, message):
-    with pytest.raises(PeerUnavailable, match="cannot be read"):
-        world.a.agent.rpc.ask("rehearsals", **message)
+    with pytest.raises(RequestRefused, match=r"argument book"):
+        world.a.agent.rpc.send(ExchangeLogbooks(**message))
 
 
 # -- the weekly window ----------------------------------------------------------------------------------------------
@@ -290,9 +293,9 @@ def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
 
 
 def test_a_window_does_not_open_by_one_gateways_wrong_clock(weekly, monkeypatch):
-    other = weekly.service("B")._rehearsals
-    message = other._message
-    monkeypatch.setattr(other, "_message", lambda book: {**message(book), "wall_s": 0})
+    other = weekly.manager("B")
+    message = other._build_message
+    monkeypatch.setattr(other, "_build_message", lambda book: {**message(book), "wall_s": 0})
     assert "clocks differ" in weekly.tend("A")
     assert weekly.active() == "A"
 
@@ -313,7 +316,8 @@ def test_a_weekly_rehearsal_does_not_defeat_the_preference(weekly, world, prefer
 
 
 def test_a_gateway_that_joins_with_an_empty_disk_gets_window_and_sheets(weekly, world):
-    world.a.agent.get(RehearsalManager)._add(sheets=tuple(map(example, range(1, MAX_SHEETS + 1))))
+    logbook = weekly.manager("A")._logbook
+    logbook.add(replace(logbook.book, sheets=tuple(map(example, range(1, MAX_SHEETS + 1)))))
     world.b.service.leave()
     Path(world.b.config.state_dir, "rehearsals.json").unlink()
     world.restart("B").service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
@@ -329,4 +333,4 @@ def test_an_idle_agent_wakes_once_a_minute_and_sends_nothing(weekly, world):
     posted = len(world.posted)
     count(weekly)
     assert len(world.posted) == posted
-    assert weekly.service("A").periodic_jobs()["rehearsal"][0]() == 60
+    assert world.a.jobs()["rehearsal"][0]() == 60

@@ -12,7 +12,7 @@ from flask_hsmx_cluster.rehearsal.window import Window
 
 def opening(now, day="tuesday", time="04:00", zone="Europe/Brussels", used=()):
     window = Window(day, time, zone, True, "anna", "2026-01-01T00:00:00+00:00")
-    return window.opening(datetime.fromisoformat(f"{now}+00:00"), used).isoformat()[:16]
+    return window.next_opening(datetime.fromisoformat(f"{now}+00:00"), used).isoformat()[:16]
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from cryptography.x509.oid import NameOID
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.notify import delivery
 from flask_hsmx_cluster.renewal.manager import fetch_certificate as by_process
-from flask_hsmx_cluster.renewal.probe import NotSeen, look, parse
+from flask_hsmx_cluster.renewal.probe import NotSeen, parse, read_certificate
 
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
@@ -84,7 +84,7 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Cert
 
 def test_it_is_read_as_it_is_shown_even_if_it_has_expired(served: tuple[x509.Certificate, int]) -> None:
     made, port = served
-    for seen in (look("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
+    for seen in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
         assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
         assert seen.names == ("wifi.example", "10.0.0.100")
         assert seen.issuer == "CN=the common name"
@@ -102,16 +102,16 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
     context.minimum_version = context.maximum_version = version
     context.load_cert_chain(tmp_path / "server.pem")
     with answering(context) as port:
-        seen = look("127.0.0.1", port)
+        seen = read_certificate("127.0.0.1", port)
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
-            delivery.tls(seen.fingerprint).wrap_socket(plain)
+            delivery.create_tls_context(seen.fingerprint).wrap_socket(plain)
     assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
     assert "versions below 1.2" in delivery.failure(refused.value, "it", port).message
 
 
 def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
     with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="TLS handshake"):
-        look("127.0.0.1", port)
+        read_certificate("127.0.0.1", port)
 
 
 def test_without_alternative_names_it_is_for_its_common_name() -> None:
@@ -124,13 +124,13 @@ def test_without_alternative_names_it_is_for_its_common_name() -> None:
 def test_what_shows_no_certificate_is_said() -> None:
     with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
         with pytest.raises(NotSeen, match="does not answer with TLS"):
-            look("127.0.0.1", port)
+            read_certificate("127.0.0.1", port)
         with pytest.raises(ClusterError, match="does not answer with TLS"):
             by_process(f"127.0.0.1:{port}")
     with pytest.raises(ClusterError, match="nothing answers"):
         by_process(f"127.0.0.1:{port}")
     with pytest.raises(NotSeen, match="refuses the connection"):
-        look("127.0.0.1", port)
+        read_certificate("127.0.0.1", port)
     made, _ = make()
     version_3 = b"\xa0\3\2\1\2"
     version_11 = b"\xa0\3\2\1\x0a"
