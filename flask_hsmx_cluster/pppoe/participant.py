@@ -24,7 +24,7 @@ from ..errors import ConfigError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence, joined
-from ..services.interface import Participant, Transition, alarm_to_json
+from ..services.interface import Participant, Transition
 from ..values import read, write
 from .api import ConnectionStatus
 from .peer_api import Session
@@ -261,7 +261,7 @@ class PPPoE(Participant):
                 "connections": [self._connection_status(dialler, now) for dialler in self._diallers.values()],
                 "others": write(self._peer_sessions),
                 "alarms": [
-                    alarm_to_json(alarm) for dialler in self._diallers.values() for alarm in self._alarms(dialler, now)
+                    alarm.as_dict() for dialler in self._diallers.values() for alarm in self._alarms(dialler, now)
                 ],
             }
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
+from ..alarms import AlarmJson
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..sentence import Sentence
@@ -56,15 +57,6 @@ class GuestCheckStatus(TypedDict):
     active: bool  #: the role in which it was probed
     served: ProbeResult  #: what guests get at the shared address
     standby: ProbeResult  #: this gateway's self-test
-
-
-class AlarmJson(TypedDict):
-    """The fields of an :class:`.Alarm`."""
-
-    key: str
-    severity: str
-    text: str
-    remedy: str
 
 
 class ConntrackCommit(TypedDict):

@@ -39,7 +39,7 @@ from .conntrackd_config import (
     render_configuration,
 )
 from .conntrackd_config import packet_rules as rules
-from .interface import Participant, alarm_to_json
+from .interface import Participant
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 #: Polls without a packet until a link counts as silent. One is too few: probes may arrive just before and after it.
@@ -245,7 +245,7 @@ class ConnectionTracking(Participant):
             "remedy": problem.remedy,
             "entries": dict(self._entries),
             "last_commit": self._commit,
-            "alarms": [alarm_to_json(alarm) for alarm in alarms],
+            "alarms": [alarm.as_dict() for alarm in alarms],
             "hears": self._reception.hears,
             "heard_at": self._heard_at,
             "silent": self._reception.silent(),

@@ -17,7 +17,7 @@ from ..values import read
 from .api import CheckStatus
 from .config import Check
 from .hooks import AppNotLoaded, Runner
-from .interface import Participant, alarm_to_json, proof_to_json
+from .interface import Participant, proof_to_json
 from .subprocesses import Program
 from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
@@ -72,7 +72,7 @@ class Checks(Participant):
         return {
             "checks": [self._check_status(check, now) for check in self._checks],
             "proofs": [proof_to_json(self._proof(check)) for check in self._checks if check.moves_role],
-            "alarms": [alarm_to_json(alarm) for alarm in self._alarms()],
+            "alarms": [alarm.as_dict() for alarm in self._alarms()],
         }
 
     def _alarms(self) -> Iterator[Alarm]:

@@ -25,7 +25,7 @@ from ..values import read
 from . import startable
 from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook
-from .interface import Participant, Transition, alarm_to_json, proof_to_json
+from .interface import Participant, Transition, proof_to_json
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
@@ -303,7 +303,7 @@ class Hooks(Participant):
         return {
             "ready": self._runner.ready or not self._runner.needed,
             "hooks": [self._hook_status(hook, now) for hook in list(self._hooks)],
-            "alarms": [alarm_to_json(alarm) for alarm in (*self._runner.alarms(), *self._alarms(now))],
+            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
             "proofs": [proof_to_json(self._proof())] if self._hooks and self._is_passive else [],
         }
 

@@ -15,9 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from ..alarms import Alarm
 from ..readiness import Proof
-from .api import AlarmJson
 from .worker_api import ParticipantReport, ProofJson
 
 
@@ -102,10 +100,6 @@ class Transition:
     term: int = 0
     released: bool = False
     at: float = 0.0
-
-
-def alarm_to_json(alarm: Alarm) -> AlarmJson:
-    return AlarmJson(key=alarm.key, severity=alarm.severity, text=alarm.text, remedy=alarm.remedy)
 
 
 def proof_to_json(proof: Proof) -> ProofJson:

@@ -15,7 +15,7 @@ from ..values import read
 from . import startable
 from .api import ServiceStatus
 from .config import Argv, Service
-from .interface import Participant, alarm_to_json, proof_to_json
+from .interface import Participant, proof_to_json
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import SERVICES, ServicesReport, ServicesSetup
@@ -258,7 +258,7 @@ class FirmwareServices(Participant):
 
     def status(self) -> ServicesReport:
         services = [managed.status(self._should_run(managed)) for managed in list(self._services)]
-        alarms = [alarm_to_json(alarm) for managed in list(self._services) for alarm in self._alarms(managed)]
+        alarms = [alarm.as_dict() for managed in list(self._services) for alarm in self._alarms(managed)]
         max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._services)  # they are checked in turn
         proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._services)]
         return {"services": services, "alarms": alarms, "proofs": proofs}

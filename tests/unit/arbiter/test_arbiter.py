@@ -628,7 +628,7 @@ def test_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: Arb
 def test_waiting_gateway_reports_the_arbiters_verdict(word: ArbiterReply | None, expected: str) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase = Phase.WAITING
-    core.arbiter.word = word
+    core.arbiter.reply = word
     status = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
     assert expected in status["node"]["phase_text"]
     assert status["arbiter"] == (word.name.lower() if word else None)

@@ -435,7 +435,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
             runner.call(4, 20.0, None)
         assert checks.status()["checks"][0]["state"] == "good", "that says nothing of this gateway's health"
         assert "hooks_app" not in str(hooks.status()["alarms"])
-        monkeypatch.setattr(services_hooks, "MAX_LOAD_S", 0.0)
+        monkeypatch.setattr(services_hooks, "LOAD_TIMEOUT_S", 0.0)
         assert "hooks_app" in str(hooks.status()["alarms"]), "that nobody is called is known"
         runner._restart_delay_s = 0.0
 
