@@ -109,15 +109,15 @@ class Pair:
         plain = heartbeat.snapshot
 
         def snapshot() -> Json:
-            seen = plain()
-            heard = other not in self.dead
-            seen["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
-            seen["peer"]["role"] = self.world.gateways[other].heartbeat.role if heard else "unknown"
-            seen["paths"] = [
+            current = plain()
+            is_heard = other not in self.dead
+            current["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
+            current["peer"]["role"] = self.world.gateways[other].heartbeat.role if is_heard else "unknown"
+            current["paths"] = [
                 {
                     "name": "sync",
                     "kind": "sync",
-                    "state": "up" if heard else "down",
+                    "state": "up" if is_heard else "down",
                     "port": "sync0",
                     "local": "",
                     "remote": "",
@@ -126,8 +126,8 @@ class Pair:
                 }
             ]
             if heartbeat.role == "active":
-                seen["data"]["follower"] = {"lag_bytes": 512, "kept_bytes": 4096}
-            return seen
+                current["data"]["follower"] = {"lag_bytes": 512, "kept_bytes": 4096}
+            return current
 
         heartbeat.snapshot = snapshot  # type: ignore[method-assign]
 

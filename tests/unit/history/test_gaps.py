@@ -51,7 +51,7 @@ def test_a_gateway_that_stays_passive_is_listed_while_it_does(pair: Pair) -> Non
 
 
 @pytest.mark.parametrize("resumes", [False, True])
-def test_a_time_in_which_the_virtual_ip_answered_is_not_listed(pair: Pair, resumes: bool) -> None:
+def test_no_gap_is_listed_while_the_virtual_ip_answered(pair: Pair, resumes: bool) -> None:
     pair.dead.add("A")
     pair.run(1)
     assert listed(pair, "B") == [(None, False, False)]
@@ -65,7 +65,7 @@ def test_a_time_in_which_the_virtual_ip_answered_is_not_listed(pair: Pair, resum
 
 
 @pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.thorough)])
-def test_the_time_of_a_former_member_is_not_listed(
+def test_no_gap_is_listed_while_a_former_member_was_active(
     world: Any, monkeypatch: pytest.MonkeyPatch, has_record: bool
 ) -> None:
     pair = Pair(world, monkeypatch)

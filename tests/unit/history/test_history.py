@@ -31,7 +31,7 @@ def states(pair: Pair, on: str) -> dict[str, list[str]]:
     return {lane["name"]: [period["state"] for period in lane["periods"]] for lane in pair.ask(on, "history")["lanes"]}
 
 
-def told(incident: dict[str, Any]) -> list[str]:
+def describe_incident(incident: dict[str, Any]) -> list[str]:
     return [f"{event['node']} {event['kind']}" for event in incident["events"]]
 
 
@@ -39,7 +39,7 @@ def file_of(pair: Pair, name: str) -> Archive:
     return pair.world.gateways[name].agent.get(HistoryManager).archive
 
 
-def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
+def test_both_gateways_report_the_same_incident_for_a_power_failure(pair: Pair) -> None:
     pair.power_off_a()
     pair.run(10)
     alone = pair.ask("B", "history")
@@ -50,9 +50,9 @@ def test_both_gateways_tell_the_same_about_a_power_failure(pair: Pair) -> None:
     pair.run(2)
     assert pair.ask("A", "history") == pair.ask("B", "history")
     assert states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
-    here, there = (pair.ask(name, "incident", id=link) for name in "AB")
-    assert here | {"clock": "B"} == there
-    assert told(here) == [
+    here, incident_on_b = (pair.ask(name, "incident", id=link) for name in "AB")
+    assert here | {"clock": "B"} == incident_on_b
+    assert describe_incident(here) == [
         "B active",
         "B announced",
         "B peer_lost",
@@ -69,10 +69,10 @@ def test_the_events_of_a_dead_gateway_are_still_shown(pair: Pair) -> None:
     pair.record("A", "alarm_disk", "warning", "The disk is nearly full.")
     pair.run(1)
     pair.power_off_a()
-    assert told(pair.ask("B", "incident"))[:2] == ["A alarm_disk", "B active"]
+    assert describe_incident(pair.ask("B", "incident"))[:2] == ["A alarm_disk", "B active"]
 
 
-def test_the_strip_never_asks_the_other_gateway(pair: Pair) -> None:
+def test_the_history_request_never_waits_for_the_peer(pair: Pair) -> None:
     pair.now += 600
     pair.world.posted.clear()
     assert pair.ask("A", "history")["problem"] == ""
@@ -87,22 +87,22 @@ def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> 
     pair.record("B", "active", "info", "Became active in term 2: it was asked to")
     pair.record("A", "degraded", "warning", "Writes are confirmed by one gateway only")
     for name, other, sign in ("A", "B", 1), ("B", "A", -1):
-        found = pair.ask(name, "incident")
-        assert told(found) == ["A passive", "B active", "A degraded"]
-        assert {event["offset_ms"] for event in found["events"] if event["node"] == other} == {sign * ahead_s * 1000}
-        assert found["events"][0]["user"] == "ann"
+        incident = pair.ask(name, "incident")
+        assert describe_incident(incident) == ["A passive", "B active", "A degraded"]
+        assert {event["offset_ms"] for event in incident["events"] if event["node"] == other} == {sign * ahead_s * 1000}
+        assert incident["events"][0]["user"] == "ann"
 
 
-def test_a_handover_keeps_its_order_if_the_clocks_cannot_tell() -> None:
+def test_a_handover_keeps_its_order_despite_clock_error() -> None:
     revision_state = [
         EventHeader(10.0, "b", 1, "active", "info"),
         EventHeader(10.001, "b", 2, "announced", "info"),
         EventHeader(10.004, "a", 1, "passive", "info"),
     ]
-    assert [head.kind for head in timeline.in_order(revision_state)] == ["passive", "active", "announced"]
+    assert [head.kind for head in timeline.sort_events(revision_state)] == ["passive", "active", "announced"]
 
 
-def test_an_older_gateway_has_a_lane_from_what_was_heard(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_lane_of_an_older_peer_comes_from_its_heartbeats(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(world, monkeypatch)
     del world.a.agent.rpc.handlers._declarations["history"]
     pair.run(2)
@@ -129,7 +129,7 @@ def test_a_time_in_which_both_were_off_is_shown_as_off(pair: Pair) -> None:
     }
 
 
-def test_nonsense_from_the_other_gateway_is_not_stored(pair: Pair) -> None:
+def test_a_malformed_history_page_is_not_stored(pair: Pair) -> None:
     sound = {"received": NOON, "sent": NOON, "newest": {"event": 0, "sample": 0}, "events": [], "samples": []}
     event = {"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
@@ -149,7 +149,7 @@ def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
     pair.run(1)
     first = pair.ask("A", "history", limit=5)
     rest = pair.ask("A", "history", limit=5, before=first["before"])
-    assert [one["text"] for one in rest["incidents"]] == ["Stall 2", "Stall 1", "Stall 0"]
+    assert [incident["text"] for incident in rest["incidents"]] == ["Stall 2", "Stall 1", "Stall 0"]
     assert rest["before"] is None
     assert [(mark["failover"], mark["more"]) for mark in first["marks"]] == [(True, 7)]
     middle = pair.ask("B", "incident", id=rest["incidents"][1]["id"])
@@ -178,9 +178,9 @@ def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
     pair.dead.add("A")
     pair.now += 600
     assert len(json.dumps(pair.ask("B", "history", limit=100))) < 0.75 * MAX_LINE
-    found = pair.ask("B", "incident")
-    assert len(json.dumps(found)) < 500_000
-    assert found["omitted"] > len(found["events"]) > 0
+    incident = pair.ask("B", "incident")
+    assert len(json.dumps(incident)) < 500_000
+    assert incident["omitted"] > len(incident["events"]) > 0
 
 
 def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
@@ -216,7 +216,7 @@ def test_a_damaged_file_is_filled_again(pair: Pair, keep: int) -> None:
     path.write_bytes(path.read_bytes()[:keep] + b"\xa5" * 30_000)
     pair.run(2)
     for name in "AB":
-        assert [one["text"] for one in pair.ask(name, "history")["incidents"]] == ["A stall"]
+        assert [incident["text"] for incident in pair.ask(name, "history")["incidents"]] == ["A stall"]
     assert file_of(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
 
 
@@ -236,7 +236,7 @@ def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: 
         pair.hear(name)
     pair.run(2)
     for name in "AB":
-        stalls = [head.node for head in file_of(pair, name).revision_state() if head.kind == "stall"]
+        stalls = [head.node for head in file_of(pair, name).headers() if head.kind == "stall"]
         assert stalls == [world.a.store.node_id] * 2
 
 
@@ -255,7 +255,7 @@ def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, sa
     for _ in range(2):
         pair.run(2)
         for name in "AB":
-            kinds = [head.kind for head in file_of(pair, name).revision_state()]
+            kinds = [head.kind for head in file_of(pair, name).headers()]
             assert kinds.count("stall") == (3 if same_cluster else 1)
             assert "joined" in kinds
             assert {lane[-1] for lane in states(pair, name).values()} == {"active", "passive"}
@@ -320,7 +320,7 @@ def test_the_lanes_end_now(pair: Pair) -> None:
         }
 
 
-def test_a_row_in_an_event_of_an_older_version_is_not_shown(tmp_path: Path) -> None:
+def test_row_values_in_events_of_an_older_version_are_removed(tmp_path: Path) -> None:
     text = "refused: Failing row contains (1, hunter2)."
     history = Archive(tmp_path / "history.sqlite")
     history.add("a", [(NOON, {"id": 1, "kind": "reapplied", "severity": "info", "text": text, "evidence": [text]})])

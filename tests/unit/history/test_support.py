@@ -21,59 +21,59 @@ from flask_hsmx_cluster.sentence import Sentence, with_keys
 from .pair import Pair
 
 
-def collected(pair: Pair, on: str = "A") -> dict[str, Any]:
+def collect_on(pair: Pair, on: str = "A") -> dict[str, Any]:
     with pair.on(on) as gateway:
         extension = SimpleNamespace(send=gateway.agent.control.dispatch)
         with mock.patch.object(support_file, "state", lambda: extension):
             return support_file.collect()
 
 
-def missing(found: dict[str, Any]) -> set[tuple[str, str]]:
-    return {(one["gateway"], one["part"]) for one in found["missing"]}
+def missing_parts(content: dict[str, Any]) -> set[tuple[str, str]]:
+    return {(gap["gateway"], gap["part"]) for gap in content["missing"]}
 
 
-def test_it_has_every_part_of_both_gateways(pair: Pair) -> None:
+def test_the_support_file_has_every_part_of_both_gateways(pair: Pair) -> None:
     for number in range(90):  # more than one page
         pair.record("B", "stall", "warning", f"Stall {number}", *["x" * 500] * 12)
     pair.run(1)
-    found = collected(pair)
-    assert [gateway["status"]["node"]["name"] for gateway in found["gateways"]] == ["gateway-1", "gateway-2"]
-    assert all(gateway[part] for gateway in found["gateways"] for part in SUPPORT_PARTS)
-    assert len(found["gateways"][1]["events"]) == len(pair.world.b.store.events())
-    assert found["gateways"][1]["journal"]["agent"]
-    assert found["graphs"]["day"]["series"]["rtt_ms"]
-    assert missing(found) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
+    content = collect_on(pair)
+    assert [gateway["status"]["node"]["name"] for gateway in content["gateways"]] == ["gateway-1", "gateway-2"]
+    assert all(gateway[part] for gateway in content["gateways"] for part in SUPPORT_PARTS)
+    assert len(content["gateways"][1]["events"]) == len(pair.world.b.store.events())
+    assert content["gateways"][1]["journal"]["agent"]
+    assert content["graphs"]["day"]["series"]["rtt_ms"]
+    assert missing_parts(content) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
 
 @pytest.mark.parametrize("dead", [True, False])
-def test_it_says_what_a_dead_or_older_gateway_did_not_add(pair: Pair, dead: bool) -> None:
+def test_the_support_file_lists_the_missing_parts_of_a_dead_or_older_peer(pair: Pair, dead: bool) -> None:
     if dead:
         pair.dead.add("B")
     else:
         del pair.world.b.agent.rpc.handlers._declarations["support"]
-    found = collected(pair)
-    assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= missing(found)
-    assert found["gateways"][1]["events"]
-    assert found["gateways"][0]["status"]
+    content = collect_on(pair)
+    assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= missing_parts(content)
+    assert content["gateways"][1]["events"]
+    assert content["gateways"][0]["status"]
 
 
-def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     hook = "https://hooks.example/services/T0001/Zx81hookpathsecret?token=Qq72querysecret"
     targets = [
         Target("chat", "webhook", hook, password="signing-Kk91"),
         Target("night", "mail", "mail.example", "gw", 'mail "pw" Mm55', sender="a@x.org", recipients=("b@x.org",)),
     ]
-    held = pair.world.a.service.settings()
+    current = pair.world.a.service.settings()
     pppoe = [{"name": "fibre", "port": "backup0", "user": "hotel", "password": "dial-Pp17"}]
-    wanted = {**held["settings"], "notify": [target.as_dict() for target in targets], "pppoe": pppoe}
-    pair.world.a.service.propose(wanted, held["revision"])
+    wanted = {**current["settings"], "notify": [target.as_dict() for target in targets], "pppoe": pppoe}
+    pair.world.a.service.propose(wanted, current["revision"])
     for gateway in pair.world.gateways.values():
         config = replace(
             gateway.config,
             database_url="postgresql://app:Db%2F33pass@localhost/hotel",
             services=json.dumps({"guest_checks": [{"secret": "radius-Rr08"}]}),
         )
-        monkeypatch.setattr(gateway.agent.cluster, "config", config)
+        monkeypatch.setattr(gateway.agent.get(support.SupportParts), "_config", config)
     key = pair.world.a.store.keys()[0].secret
     quoted = [
         hook,
@@ -98,8 +98,8 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(support.logs, "to_journal", lambda: True)
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
-    found = collected(pair)
-    whole = json.dumps(with_keys(found))
+    content = collect_on(pair)
+    serialized = json.dumps(with_keys(content))
     for secret in (
         "Zx81",
         "Qq72",
@@ -114,28 +114,28 @@ def test_no_secret_is_in_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None
         "Ww63",
         "Bb19",
     ):
-        assert secret not in whole
-    assert "https://hooks.example/[redacted]" in whole
-    assert "It failed: [redacted]" in whole
-    assert len(found["gateways"][1]["journal"]["systemd"]) == len(quoted)
-    assert not found["missing"]
+        assert secret not in serialized
+    assert "https://hooks.example/[redacted]" in serialized
+    assert "It failed: [redacted]" in serialized
+    assert len(content["gateways"][1]["journal"]["systemd"]) == len(quoted)
+    assert not content["missing"]
 
 
-def test_no_secret_of_a_former_revision_is_in_it(pair: Pair) -> None:
+def test_the_support_file_contains_no_secret_of_a_former_revision(pair: Pair) -> None:
     for targets in ([Target("chat", "webhook", "https://hooks.example/in/Zx81", password="signing-Kk91")], []):
-        held = pair.world.a.service.settings()
+        current = pair.world.a.service.settings()
         pair.world.a.service.propose(
-            {**held["settings"], "notify": [one.as_dict() for one in targets]}, held["revision"]
+            {**current["settings"], "notify": [target.as_dict() for target in targets]}, current["revision"]
         )
     pair.record("B", "alarm_notify", "warning", "Cannot POST /in/Zx81 with signing-Kk91")
     for _ in range(2):  # read from the store, then remembered
-        assert "Cannot POST [redacted] with [redacted]" in json.dumps(collected(pair))
+        assert "Cannot POST [redacted] with [redacted]" in json.dumps(collect_on(pair))
 
 
-def test_its_events_name_no_row(pair: Pair) -> None:
+def test_events_in_the_support_file_name_no_database_row(pair: Pair) -> None:
     pair.record("B", "verify_differs", "critical", "The data differs", "public.session: Ss42")  # as version 0.2 did
     pair.run(1)
-    text = json.dumps(collected(pair)["gateways"][1]["events"])
+    text = json.dumps(collect_on(pair)["gateways"][1]["events"])
     assert "public.session" in text
     assert "Ss42" not in text
 

@@ -1,4 +1,4 @@
-"""Messages on their way: real servers on loopback, good ones and bad ones, and the process that sends."""
+"""Delivery to real mail, webhook and syslog servers on loopback, and the sender process."""
 
 from __future__ import annotations
 
@@ -127,33 +127,33 @@ class Mailbox:
 
         return Handler
 
-    def _talk(self, one: socketserver.StreamRequestHandler) -> None:
-        files = [one.rfile, one.wfile]
+    def _talk(self, handler: socketserver.StreamRequestHandler) -> None:
+        files = [handler.rfile, handler.wfile]
 
-        def translate(text: str) -> None:
+        def reply_with(text: str) -> None:
             files[1].write(f"{text}\r\n".encode())  # type: ignore[attr-defined]
 
         secure: ssl.SSLSocket | None = None
-        translate("220 mail")
+        reply_with("220 mail")
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
             if line in self.answers:
-                translate(self.answers[line])
+                reply_with(self.answers[line])
             elif verb in self.answers:
-                translate(self.answers[verb])
+                reply_with(self.answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
-                translate("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
+                reply_with("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
             elif verb == "STARTTLS" and self.tls:
-                translate("220 go on")
-                secure = self.tls.wrap_socket(one.connection, server_side=True)
-                one.connection = one.request = secure
+                reply_with("220 go on")
+                secure = self.tls.wrap_socket(handler.connection, server_side=True)
+                handler.connection = handler.request = secure
                 files[:] = [secure.makefile("rb"), secure.makefile("wb", 0)]
             elif verb == "AUTH":
-                translate("235 ok" if self.password else "535 who are you")
+                reply_with("235 ok" if self.password else "535 who are you")
             elif verb == "DATA":
-                translate("354 go on")
+                reply_with("354 go on")
                 content = b""
                 while (part := files[0].readline()) != b".\r\n":
                     content += part
@@ -161,12 +161,12 @@ class Mailbox:
                 if (last := self.answers.get(".", "250 queued as 7")) == "hang up":
                     return
                 if last:
-                    translate(last)
+                    reply_with(last)
             elif verb == "QUIT":
-                translate("221 bye")
+                reply_with("221 bye")
                 return
             else:
-                translate("250 ok")
+                reply_with("250 ok")
 
 
 @contextmanager
@@ -202,12 +202,12 @@ def hooked(
 
 
 def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server.BaseHTTPRequestHandler], None]:
-    def answer(one: http.server.BaseHTTPRequestHandler) -> None:
-        one.send_response(code)
+    def answer(handler: http.server.BaseHTTPRequestHandler) -> None:
+        handler.send_response(code)
         for name, value in {"Content-Length": str(len(body)), **headers}.items():
-            one.send_header(name, value)
-        one.end_headers()
-        one.wfile.write(body)
+            handler.send_header(name, value)
+        handler.end_headers()
+        handler.wfile.write(body)
 
     return answer
 
@@ -215,7 +215,7 @@ def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server
 # E-mail
 
 
-def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
+def test_a_mail_has_readable_headers_and_body(certificate: Certificate) -> None:
     box = Mailbox(certificate.context)
     with mailing(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
         assert "accepted the e-mail" in mail.send(target, MESSAGE)
@@ -232,7 +232,7 @@ def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
     ]
 
 
-def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certificate: Certificate) -> None:
+def test_an_untrusted_server_gets_no_password_and_its_fingerprint_is_reported(certificate: Certificate) -> None:
     box = Mailbox(certificate.context)
     with mailing(box, user="u", password="geheim") as target, pytest.raises(DeliveryFailed) as refused:
         mail.send(target, MESSAGE)
@@ -247,21 +247,21 @@ def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certif
 
 
 @pytest.mark.parametrize(
-    ("box", "words"),
+    ("box", "expected"),
     [
         (Mailbox(starttls=False), "STARTTLS"),
         (Mailbox(answers={"EHLO": "500 no", "HELO": "500 no"}), "500 no"),
         (Mailbox(answers={"STARTTLS": "454 not now"}), "454 not now"),
     ],
 )
-def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> None:
-    with mailing(box) as target, pytest.raises(DeliveryFailed, match=words):
+def test_a_server_without_starttls_gets_no_mail(box: Mailbox, expected: str) -> None:
+    with mailing(box) as target, pytest.raises(DeliveryFailed, match=expected):
         mail.send(target, MESSAGE)
     assert not box.mails
 
 
 @pytest.mark.parametrize(
-    ("answers", "words"),
+    ("answers", "expected"),
     [
         ({"MAIL": "550 no such sender"}, "rejected the sender gateway@example.com: 550 no such sender"),
         ({"RCPT": "550 5.1.1 unknown"}, "rejected night@example.com: 550 5.1.1 unknown"),
@@ -271,15 +271,15 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> Non
         ({"MAIL": "550 \x00\x1b[2J" * 300}, "rejected the sender"),
     ],
 )
-def test_what_a_mail_server_refuses_is_said_in_its_words(answers: dict[str, str], words: str) -> None:
+def test_a_refusal_quotes_the_mail_servers_reply(answers: dict[str, str], expected: str) -> None:
     with mailing(Mailbox(answers=answers), security="none") as target, pytest.raises(DeliveryFailed) as refused:
         mail.send(target, MESSAGE)
-    assert words in refused.value.message
+    assert expected in refused.value.message
     assert refused.value.message.isprintable()
     assert len(refused.value.message) < 400
 
 
-def test_a_wrong_password_is_said(certificate: Certificate) -> None:
+def test_a_wrong_password_is_reported(certificate: Certificate) -> None:
     box = Mailbox(certificate.context, password=False)
     with (
         mailing(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
@@ -289,19 +289,19 @@ def test_a_wrong_password_is_said(certificate: Certificate) -> None:
 
 
 @pytest.mark.parametrize(
-    ("answers", "password", "words"),
+    ("answers", "password", "expected"),
     [({"AUTH": "334 abcde"}, "x", "valid SMTP"), ({}, "schlüssel", "ASCII")],
 )
-def test_a_login_that_cannot_be_made_is_said(answers: dict[str, str], password: str, words: str) -> None:
+def test_an_impossible_login_is_reported(answers: dict[str, str], password: str, expected: str) -> None:
     box = Mailbox(answers=answers)
     with (
         mailing(box, security="none", user="u", password=password) as target,
-        pytest.raises(DeliveryFailed, match=words),
+        pytest.raises(DeliveryFailed, match=expected),
     ):
         mail.send(target, MESSAGE)
 
 
-def test_a_mail_that_was_taken_is_taken_however_the_server_parts() -> None:
+def test_an_accepted_mail_counts_as_delivered_even_if_quit_fails() -> None:
     """Else it would be sent again and again."""
     box = Mailbox(answers={"QUIT": "500 stay"})
     with mailing(box, security="none") as target:
@@ -313,7 +313,7 @@ def outcome(target: Target) -> dict[str, Any]:
     return process.answer({"target": target.as_dict(), "message": MESSAGE.as_dict()})
 
 
-def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -> None:
+def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
     box = Mailbox(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
     with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
@@ -337,34 +337,34 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
             monkeypatch.setattr(mail, "ANSWER_S", 0.01)
 
     monkeypatch.setattr(mail._SMTP, "send", send)
-    monkeypatch.setattr(mail, "_unacknowledged", lambda _: not arrived)
+    monkeypatch.setattr(mail, "_has_unacknowledged_data", lambda _: not arrived)
     with mailing(Mailbox(answers={".": last}), security="none") as target:
-        told = outcome(target)
-    assert told["ok"] is arrived
-    assert ("did not confirm" in told.get("flaw", "")) is arrived
+        result = outcome(target)
+    assert result["ok"] is arrived
+    assert ("did not confirm" in result.get("flaw", "")) is arrived
 
 
-def test_a_server_that_hangs_up_on_tls_has_the_mail_too(certificate: Certificate) -> None:
+def test_a_disconnect_after_the_data_counts_as_delivered_over_tls_too(certificate: Certificate) -> None:
     box = Mailbox(certificate.context, answers={".": "hang up"})
     with mailing(box, fingerprint=certificate.fingerprint) as target:
         assert "did not confirm" in outcome(target)["flaw"]
         assert len(box.mails) == 1
 
 
-def test_the_kernel_knows_what_has_not_arrived() -> None:
+def test_unacknowledged_data_is_detected_in_the_send_queue() -> None:
     with socket.create_server(("127.0.0.1", 0)) as deaf, socket.create_connection(deaf.getsockname()) as connection:
-        assert not mail._unacknowledged(connection)
+        assert not mail._has_unacknowledged_data(connection)
         connection.send(bytes(32 << 20), socket.MSG_DONTWAIT)
-        assert mail._unacknowledged(connection)
+        assert mail._has_unacknowledged_data(connection)
 
 
-def test_a_server_that_does_not_greet_is_called_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mail, "ANSWER_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="not answer in time"):
         mail.send(replace(MAIL, address=f"127.0.0.1:{silent.getsockname()[1]}", security="none"), MESSAGE)
 
 
-def test_what_was_taken_stays_taken_when_the_time_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_accepted_message_counts_as_delivered_despite_the_total_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
     monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
     with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
@@ -379,12 +379,12 @@ def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
     assert b"\r\n..\r\nWhat to do" in box.mails[0]
 
 
-def test_no_text_of_an_alarm_becomes_a_header() -> None:
+def test_an_alarm_text_cannot_inject_a_mail_header() -> None:
     with pytest.raises(ValueError, match="Header"):
         mail.build_mail(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
 
 
-def test_no_id_of_another_gateway_keeps_a_mail_from_being_written() -> None:
+def test_a_malformed_notice_id_does_not_prevent_the_mail() -> None:
     odd = replace(MESSAGE, news=(replace(MESSAGE.news[0], id="é> <x\u2028"),))
     assert mail.build_mail(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
 
@@ -398,11 +398,11 @@ def test_a_webhook_gets_signed_json() -> None:
     ((path, headers, body),) = got
     signed = headers["X-HSMX-Timestamp"].encode() + b"." + body
     assert headers["X-HSMX-Signature"] == "sha256=" + hmac.new(b"key", signed, hashlib.sha256).hexdigest()
-    told = json.loads(body)
+    payload = json.loads(body)
     assert path == "/alarms?a=1"
-    assert told["severity"] == "critical"
-    assert told["gateway"] == "gateway-a"
-    assert [(one["state"], one["key"], one["id"]) for one in told["news"]] == [
+    assert payload["severity"] == "critical"
+    assert payload["gateway"] == "gateway-a"
+    assert [(notice["state"], notice["key"], notice["id"]) for notice in payload["news"]] == [
         ("raised", "peer", "n1"),
         ("over", "disk", "n2"),
     ]
@@ -439,7 +439,7 @@ def test_redirects_are_not_followed() -> None:
     assert "Redirects are not followed" in refused.value.message
 
 
-def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
     with hooked(reply(200)) as (proxy, seen), hooked(reply(204)) as (target, got):
         for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
             monkeypatch.setenv(name, proxy.address)
@@ -449,25 +449,25 @@ def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
+    ("answer", "expected"),
     [
         (reply(500, b"broken " * 100000), "500"),
         (reply(403, b"\x1b[2J<script>\x00"), "403"),
-        (lambda one: one.wfile.write(b"SSH-2.0-x\r\n"), "valid HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "valid HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "valid HTTP"),
-        (lambda one: None, "without an answer"),
+        (lambda handler: handler.wfile.write(b"SSH-2.0-x\r\n"), "valid HTTP"),
+        (lambda handler: handler.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "valid HTTP"),
+        (lambda handler: handler.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "valid HTTP"),
+        (lambda handler: None, "without an answer"),
     ],
 )
-def test_a_bad_receiver_is_said_in_short(answer: Any, words: str) -> None:
+def test_a_webhook_failure_is_reported_briefly(answer: Any, expected: str) -> None:
     with hooked(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
         webhook.send(target, MESSAGE)
-    assert words in refused.value.message
+    assert expected in refused.value.message
     assert refused.value.message.isprintable()
     assert len(refused.value.message) < 400
 
 
-def test_https_believes_the_stated_certificate_only(certificate: Certificate) -> None:
+def test_https_trusts_only_the_pinned_certificate(certificate: Certificate) -> None:
     with hooked(reply(200), certificate.context) as (target, got):
         with pytest.raises(DeliveryFailed, match=certificate.fingerprint):
             webhook.send(target, MESSAGE)
@@ -478,7 +478,7 @@ def test_https_believes_the_stated_certificate_only(certificate: Certificate) ->
         assert len(got) == 1
 
 
-def test_nobody_there_is_said() -> None:
+def test_a_refused_connection_is_reported() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{bound.getsockname()[1]}"
@@ -494,7 +494,7 @@ def test_nobody_there_is_said() -> None:
 
 
 @pytest.mark.parametrize("transport", ["udp", "unix"])
-def test_each_news_is_a_datagram(transport: str, tmp_path: Path) -> None:
+def test_each_notice_is_one_syslog_datagram(transport: str, tmp_path: Path) -> None:
     with socket.socket(socket.AF_INET if transport == "udp" else socket.AF_UNIX, socket.SOCK_DGRAM) as there:
         there.bind(("127.0.0.1", 0) if transport == "udp" else str(tmp_path / "log"))
         where = f"udp://127.0.0.1:{there.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
@@ -508,9 +508,7 @@ def test_each_news_is_a_datagram(transport: str, tmp_path: Path) -> None:
     assert b" disk - " in second
 
 
-def test_this_machines_own_log_gets_what_the_c_library_would_send(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_local_log_gets_the_format_of_libc_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as there:
         patch.setenv("TZ", "XYZ-2")  # two hours east of Greenwich
         time.tzset()
@@ -529,7 +527,7 @@ def test_this_machines_own_log_gets_what_the_c_library_would_send(
     assert len(syslog.format_local(odd)) <= syslog.MAX_SIZE
 
 
-def test_over_tcp_octets_are_counted() -> None:
+def test_syslog_over_tcp_uses_octet_counting() -> None:
     with socket.create_server(("127.0.0.1", 0)) as there:
         syslog.send(replace(LOG, address=f"tcp://127.0.0.1:{there.getsockname()[1]}"), MESSAGE)
         with there.accept()[0] as connection:
@@ -542,16 +540,16 @@ def test_over_tcp_octets_are_counted() -> None:
 def test_a_line_of_syslog_is_one_line_and_short() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
     line = syslog.format_rfc5424(odd, odd.gateway)
-    told = line.decode()
+    text = line.decode()
     assert len(line) <= syslog.MAX_SIZE
     assert b"\n" not in line
-    assert told.count(" -_b_c g_te_way hsmx-cluster ") == 1
+    assert text.count(" -_b_c g_te_way hsmx-cluster ") == 1
 
 
 # The process
 
 
-def test_a_process_of_its_own_sends_and_says_how_it_went() -> None:
+def test_the_sender_process_delivers_and_reports_the_result() -> None:
     with hooked(reply(200)) as (target, got):
         assert SenderProcess(target, MESSAGE).wait() == (True, "127.0.0.1 answered 200 OK")
         assert len(got) == 1
@@ -560,7 +558,7 @@ def test_a_process_of_its_own_sends_and_says_how_it_went() -> None:
     assert "refuses the connection" in answer
 
 
-def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_sender_process_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setattr("flask_hsmx_cluster.notify.sender.SEND_TIMEOUT_S", 0.1)
         target = replace(HOOK, address=f"http://127.0.0.1:{silent.getsockname()[1]}/")

@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.notify import mail, syslog, webhook
 from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.notify.manager import events
+from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import TargetState
 from flask_hsmx_cluster.notify.state import StateFile
@@ -84,8 +84,8 @@ def test_syslog_and_webhooks_stay_english() -> None:
 
 def test_an_e_mail_names_the_user_of_an_event() -> None:
     row = {"id": 1, "kind": "maintenance", "severity": "info", "text": TEXT, "at": AT}
-    assert f"{IN_GERMAN}\nBenutzer: anna  Bcc: x\n" in body(*events([{**row, "user": "anna\r\nBcc: x"}], "a"))
-    assert "Benutzer" not in body(*events([row, {**row, "user": None}], "a"))
+    assert f"{IN_GERMAN}\nBenutzer: anna  Bcc: x\n" in body(*collect_events([{**row, "user": "anna\r\nBcc: x"}], "a"))
+    assert "Benutzer" not in body(*collect_events([row, {**row, "user": None}], "a"))
 
 
 def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
@@ -112,10 +112,9 @@ def test_the_passive_gateways_alarm_is_translated(pair: Pair) -> None:  # noqa: 
 
     sent: list[Message] = []
     alarm = {"key": "disk", "severity": "critical", "text": TEXT, "remedy": ""}
-    cluster = pair.notifiers["A"]._cluster
-    cluster.config = replace(cluster.config, language="de")
+    pair.notifiers["A"]._config = replace(pair.world.a.config, language="de")
     pair.notifiers["A"]._send = send
-    pair.notifiers["B"]._status = lambda: {**pair.status("B"), "alarms": [alarm]}
+    pair.notifiers["B"]._get_summary = lambda: {**pair.status("B"), "alarms": [alarm]}
     assert pair.run(60) == ["A: raised disk"]
     assert sent[0].language == "de"
     assert IN_GERMAN in body(*sent[0].news)

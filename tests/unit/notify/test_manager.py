@@ -1,4 +1,4 @@
-"""Which gateway tells people what: two whole agents, a target that only notes, and a wire that can be cut."""
+"""Which gateway sends which notification: two whole agents, a fake target, and a link that can be cut."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Clock:
 
 
 @dataclass
-class Post:
+class FakeTarget:
     """Notes what was sent, by which gateway."""
 
     got: list[str] = field(default_factory=list)
@@ -42,17 +42,17 @@ class Post:
     to: list[tuple[str, ...]] = field(default_factory=list)
 
     def by(self, gateway: str) -> Any:
-        def send(target: Target, message: Message) -> _Sent:
+        def send(target: Target, message: Message) -> FakeSender:
             self.to.append(target.recipients)
             if not self.refuses:
-                self.got.extend(f"{gateway}: {one.kind} {one.key}" for one in message.news)
-            return _Sent(message, self.refuses, self.warning, self.deferred_recipients)
+                self.got.extend(f"{gateway}: {notice.kind} {notice.key}" for notice in message.news)
+            return FakeSender(message, self.refuses, self.warning, self.deferred_recipients)
 
         return send
 
 
 @dataclass
-class _Sent:
+class FakeSender:
     message: Message
     refused: str
     warning: str
@@ -74,7 +74,7 @@ class Pair:
 
     world: World
     clock: Clock
-    post: Post = field(default_factory=Post)
+    post: FakeTarget = field(default_factory=FakeTarget)
     alarms: dict[str, list[str]] = field(default_factory=lambda: {"A": [], "B": []})
     dead: set[str] = field(default_factory=set)
 
@@ -88,16 +88,16 @@ class Pair:
         return notifier
 
     def status(self, name: str) -> dict[str, Any]:
-        found = self.world.gateways[name].service.status()
+        status = self.world.gateways[name].service.status()
         other = "B" if name == "A" else "A"
         deaf = self.world.cut or other in self.dead
-        found["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
-        found["alarms"] = [
+        status["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
+        status["alarms"] = [
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]
         ]
-        found["readiness"] = {"ready": True, "reasons": []}
-        return found
+        status["readiness"] = {"ready": True, "reasons": []}
+        return status
 
     def run(self, seconds: float) -> list[str]:
         """Let time pass; return what was sent meanwhile."""
@@ -116,8 +116,8 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     clock = Clock()
     for module in (manager, state):
         monkeypatch.setattr(module, "boot_time_s", clock)
-    held = world.a.service.settings()
-    world.a.service.propose({**held["settings"], "notify": [TARGET.as_dict()]}, held["revision"])
+    current = world.a.service.settings()
+    world.a.service.propose({**current["settings"], "notify": [TARGET.as_dict()]}, current["revision"])
     pair = Pair(world, clock)
     for notifier in pair.notifiers.values():
         notifier._started_at = clock.now
@@ -130,22 +130,22 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
 def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: World, pair: Pair) -> None:
     assert pair.notifiers["B"].targets() == {"noc": TARGET}
     for gateway in (world.a, world.b):
-        shown = json.dumps([gateway.service.settings(), gateway.service.status()])
-        assert "https://x.example/" in shown
-        assert "geheim" not in shown
-    held = world.b.service.settings()
-    world.b.service.propose(held["settings"], held["revision"])  # as a page does that has no password to give
+        serialized = json.dumps([gateway.service.settings(), gateway.service.status()])
+        assert "https://x.example/" in serialized
+        assert "geheim" not in serialized
+    current = world.b.service.settings()
+    world.b.service.propose(current["settings"], current["revision"])  # as a page does that has no password to give
     assert pair.notifiers["A"].targets() == {"noc": TARGET}
 
 
-def test_the_active_gateway_tells_for_both(pair: Pair) -> None:
+def test_the_active_gateway_notifies_for_both(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync", "disk"], "B": ["path_sync", "disk"]}
     assert sorted(pair.run(30)) == ["A: raised disk", "A: raised disk", "A: raised path_sync"]
     pair.alarms = {"A": [], "B": ["disk"]}
     assert sorted(pair.run(60)) == ["A: over disk", "A: over path_sync"]
 
 
-def test_what_was_told_is_not_told_again_when_the_role_moves(pair: Pair) -> None:
+def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync"], "B": ["path_sync", "carrier_lan0"]}
     assert len(pair.run(60)) == 2
     pair.run(40)  # the passive gateway learns what was told
@@ -154,7 +154,7 @@ def test_what_was_told_is_not_told_again_when_the_role_moves(pair: Pair) -> None
     assert pair.run(120) == ["B: event active"]
 
 
-def test_the_survivor_of_a_dead_gateway_tells_what_has_happened(pair: Pair) -> None:
+def test_the_survivor_notifies_of_its_takeover(pair: Pair) -> None:
     pair.alarms["A"] = ["carrier_lan0"]
     assert pair.run(60) == ["A: raised carrier_lan0"]
     pair.run(40)
@@ -166,7 +166,7 @@ def test_the_survivor_of_a_dead_gateway_tells_what_has_happened(pair: Pair) -> N
     assert sorted(pair.run(60)) == ["B: event active", "B: raised peer"], "A's alarm is not over: nobody can know"
 
 
-def test_a_passive_gateway_that_cannot_reach_the_active_one_tells_it_itself(pair: Pair) -> None:
+def test_a_passive_gateway_notifies_directly_if_the_active_one_is_unreachable(pair: Pair) -> None:
     pair.world.cut = True
     pair.alarms["B"] = ["hold"]
     assert pair.run(60) == ["B: raised hold"]
@@ -175,12 +175,12 @@ def test_a_passive_gateway_that_cannot_reach_the_active_one_tells_it_itself(pair
     assert pair.run(60) == []
 
 
-def test_what_the_passive_gateway_could_not_say_is_said_by_the_active_one(pair: Pair) -> None:
+def test_the_active_gateway_sends_the_passive_gateways_events(pair: Pair) -> None:
     pair.world.b.store.record("verify_differs", "critical", "This gateway's data differs from A's")
     assert pair.run(30) == ["A: event verify_differs"]
 
 
-def test_an_answer_that_was_lost_tells_nothing_twice(pair: Pair) -> None:
+def test_a_lost_reply_causes_no_duplicate_notification(pair: Pair) -> None:
     lost = []
 
     def tap(to: str, path: str, deliver: Any) -> bytes:
@@ -196,7 +196,7 @@ def test_an_answer_that_was_lost_tells_nothing_twice(pair: Pair) -> None:
     assert lost
 
 
-def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
+def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(30) == ["A: raised disk"]
     pair.post.refuses = "refused"
@@ -217,10 +217,10 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
     (alarm,) = pair.notifiers["A"].alarms()
     assert alarm[0] == "notify_noc"
     assert "refuses the connection" in alarm[2]
-    (shown,) = pair.world.a.service.status()["notify"]
-    assert shown["waiting"] == 1
-    assert shown["failures"] >= 3
-    assert shown["next_s"] > 0
+    (target_status,) = pair.world.a.service.status()["notify"]
+    assert target_status["waiting"] == 1
+    assert target_status["failures"] >= 3
+    assert target_status["next_s"] > 0
     assert pair.world.a.service.notify_test("noc")["delivered"] is False
     pair.post.refuses = ""
     assert pair.world.a.service.notify_test("noc")["answer"] == "200 OK"
@@ -229,11 +229,11 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
 
 def mail_to(pair: Pair, *recipients: str) -> None:
     target = Target("night", "mail", "mail.example", sender="gateway@x.org", recipients=recipients)
-    held = pair.world.a.service.settings()
-    pair.world.a.service.propose({**held["settings"], "notify": [target.as_dict()]}, held["revision"])
+    current = pair.world.a.service.settings()
+    pair.world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
-def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twice(pair: Pair) -> None:
+def test_a_refused_recipient_is_an_alarm_until_corrected_and_causes_no_duplicate(pair: Pair) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
     pair.post.warning = "b@x.org is unknown."
     pair.alarms["A"] = ["disk"]
@@ -247,7 +247,7 @@ def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twic
 
 
 @pytest.mark.parametrize("for_ever", [False, True])
-def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, for_ever: bool) -> None:
+def test_a_deferred_recipient_is_retried_alone_even_after_a_restart(pair: Pair, for_ever: bool) -> None:
     mail_to(pair, "a@x.org", "b@x.org")
     pair.post.deferred_recipients = ("b@x.org",)
     pair.alarms["A"] = ["disk"]
@@ -262,24 +262,24 @@ def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, f
     assert bool(pair.notifiers["A"].alarms()) is for_ever
 
 
-def test_what_is_on_its_way_is_not_handed_over(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_notice_that_is_being_sent_is_not_forwarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     pair.world.a.store.record("verify_differs", "critical", "x")
     with monkeypatch.context() as slow:
-        slow.setattr(_Sent, "result", lambda _: None)
+        slow.setattr(FakeSender, "result", lambda _: None)
         assert pair.run(9) == ["A: event verify_differs"]
         pair.world.a.service.failover()
         assert pair.run(15) == []
     assert pair.run(15) == []
 
 
-def test_what_has_arrived_just_before_a_stop_is_not_kept(pair: Pair) -> None:
+def test_a_notice_delivered_just_before_a_stop_leaves_the_queue(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(6) == ["A: raised disk"]
     pair.notifiers["A"].cancel()
     assert not state.StateFile.load(str(pair.world.root / "A")).targets["noc"].waiting
 
 
-def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
+def test_the_delivery_alarm_clears_when_the_gateway_becomes_passive(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
     pair.run(120)
@@ -291,7 +291,7 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize(
-    "told",
+    "arguments",
     [
         {},
         {"alarms": [{}], "events": [], "waiting": {}},
@@ -301,33 +301,33 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
         {"alarms": [], "events": [], "waiting": {"noc": [{"kind": "x"}]}},
     ],
 )
-def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
+def test_malformed_forwarded_notices_are_refused(pair: Pair, arguments: dict[str, Any]) -> None:
     with pytest.raises(RequestRefused, match="argument"):
-        pair.world.b.agent.rpc.send(ForwardNotices(**told))
+        pair.world.b.agent.rpc.send(ForwardNotices(**arguments))
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[1", '{"boot_id": "x", "voices": 7, "seen": 1}', "\x00" * 100])
-def test_a_broken_file_costs_a_repetition_and_no_more(world: World, content: str) -> None:
+def test_a_damaged_state_file_counts_as_empty(world: World, content: str) -> None:
     path = world.root / "A" / state.FILE_NAME
     path.write_text(content)
     assert state.StateFile.load(str(world.root / "A")).targets == {}
 
 
-def test_which_alarms_are_one_on_both_gateways() -> None:
+def test_shared_alarms_have_one_identity_on_both_gateways() -> None:
     assert identify_alarm("path_sync", "a", "b") == identify_alarm("path_sync", "b", "a")
     assert identify_alarm("disk", "a", "b") != identify_alarm("disk", "b", "a")
     assert identify_alarm("peer_apply", "a", "b") == identify_alarm("apply", "b", "a")
     assert identify_alarm("peer", "a", "b") != identify_alarm("peer", "b", "a")
 
 
-def test_which_events_are_told() -> None:
+def test_only_events_that_no_alarm_covers_are_notified() -> None:
     def rows(*kinds: tuple[str, str]) -> list[dict[str, Any]]:
         return [
             {"id": at, "kind": kind, "severity": severity, "text": "x", "at": "t"}
             for at, (kind, severity) in enumerate(kinds)
         ]
 
-    told = collect_events(
+    notices = collect_events(
         rows(
             ("active", "info"),
             ("settings", "info"),
@@ -340,48 +340,50 @@ def test_which_events_are_told() -> None:
         ),
         "A",
     )
-    assert [(one.key, one.severity) for one in told] == [
+    assert [(notice.key, notice.severity) for notice in notices] == [
         ("active", "warning"),
         ("both_active", "critical"),
         ("own_addresses_failed", "warning"),
     ]
 
 
-def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so() -> None:
+def test_not_ready_is_an_alarm_unless_another_alarm_explains_it() -> None:
     status: dict[str, Any] = {
         "node": {"role": "active", "maintenance_left_s": None},
         "peer": {"maintenance": False},
         "alarms": [],
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
-    found = find_not_ready_alarm(status)
-    assert found is not None
-    assert "The passive gateway is not healthy." in found.text
+    alarm = find_not_ready_alarm(status)
+    assert alarm is not None
+    assert "The passive gateway is not healthy." in alarm.text
     assert find_not_ready_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
     assert find_not_ready_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
     assert find_not_ready_alarm({**status, "peer": {"maintenance": True}}) is None
 
 
-def test_to_look_asks_no_store_and_sees_what_a_status_shows(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_summary_matches_the_status_without_reading_the_store(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     service = world.a.service
     world.a.agent.membership._apply_error = RequestRefused("No port lan0.", "Plug it in.")
     world.a.heartbeat.role = "standalone"
-    shown = service.status()
+    status = service.status()
     for name in ("peer", "pairing", "joining", "events"):
         monkeypatch.delattr(type(world.a.store), name)
-    seen = world.a.agent.status.get_summary()
-    assert [one["key"] for one in seen["alarms"]] == [one["key"] for one in shown["alarms"]]
-    assert "settings_not_in_force" in {one["key"] for one in seen["alarms"]}
-    assert seen["readiness"] == shown["readiness"]
-    assert seen["node"]["why"] == shown["node"]["why"]
-    assert seen["peer"]["id"] == shown["peer"]["id"]
-    assert service._notifier._get_summary == service.situation
+    summary = world.a.agent.status.get_summary()
+    assert [alarm["key"] for alarm in summary["alarms"]] == [alarm["key"] for alarm in status["alarms"]]
+    assert "settings_not_in_force" in {alarm["key"] for alarm in summary["alarms"]}
+    assert summary["readiness"] == status["readiness"]
+    assert summary["node"]["why"] == status["node"]["why"]
+    assert summary["peer"]["id"] == status["peer"]["id"]
+    assert world.a.agent.get(NotifyManager)._get_summary == world.a.agent.status.get_summary
 
 
 def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> None:
-    def send_first(_target: Target, message: Message) -> _Sent:
+    def send_first(_target: Target, message: Message) -> FakeSender:
         arrived.append(message.news[0].key)
-        return _Sent(message, "429", "", (), (message.news[0].id,))
+        return FakeSender(message, "429", "", (), (message.news[0].id,))
 
     arrived: list[str] = []
     pair.notifiers["A"]._send = send_first

@@ -144,7 +144,7 @@ def test_the_url_decides_the_format(url: str, name: str) -> None:
     ("name", "harmless"),
     [("slack", b"&lt;!channel&gt;"), ("google-chat", b"< users/all>"), ("discord", b'"parse": []')],
 )
-def test_an_alarms_text_mentions_nobody(name: str, harmless: bytes) -> None:
+def test_an_alarm_text_cannot_mention_chat_users(name: str, harmless: bytes) -> None:
     receiver = Receiver(lambda _: 200)
     with receiver.listening(f"#{name}") as target:
         send(target, replace(SINGLE, news=(replace(DEAD, text="<!channel> <users/all> @everyone"),)))
@@ -200,7 +200,7 @@ def test_a_notice_that_is_refused_in_every_form_blocks_no_other_and_is_reported(
 
 
 @pytest.mark.parametrize("errors", [1, 4])
-def test_an_outage_that_ends_costs_no_alarm(errors: int) -> None:
+def test_a_receiver_outage_loses_no_alarm(errors: int) -> None:
     statuses = iter([500] * errors)
     receiver = Receiver(lambda _: next(statuses, 200))
     with receiver.listening() as target:
@@ -304,7 +304,7 @@ def test_a_greeting_that_is_refused_at_the_recipient_is_named() -> None:
         ({"AUTH": "535 5.7.8 Authentication failed"}, "Enter them again"),
     ],
 )
-def test_a_providers_refusal_names_a_way_that_works(answers: dict[str, str], remedy: str) -> None:
+def test_a_known_providers_refusal_gets_a_specific_remedy(answers: dict[str, str], remedy: str) -> None:
     with mailing(Mailbox(answers=answers), security="none", user="u", password="right") as target:
         assert remedy in send(target, SINGLE)["answer"]
 

@@ -33,12 +33,12 @@ def refused(receiver: Receiver, data: bytes, *keys: Key) -> SealProblem:
     return error.value.refusal
 
 
-def test_question_and_answer() -> None:
+def test_a_sealed_request_and_its_reply_round_trip() -> None:
     receiver = Receiver(B)
-    data, asked = seal_request(KEY, A, B, receiver.incarnation, b"what?")
+    data, sent = seal_request(KEY, A, B, receiver.incarnation, b"what?")
     request = receiver.open_request(data, (KEY,))
     assert (request.sender, request.payload, request.stale) == (A, b"what?", False)
-    assert open_answer(receiver.seal_answer(request, b"that"), asked) == b"that"
+    assert open_answer(receiver.seal_answer(request, b"that"), sent) == b"that"
     assert b"what" not in data
 
 
@@ -49,36 +49,36 @@ def test_a_replay_is_refused() -> None:
     assert refused(receiver, data) is SealProblem.REPLAY
 
 
-def test_a_restarted_receiver_refuses_all_of_before_and_names_its_incarnation() -> None:
+def test_a_restarted_receiver_challenges_old_requests_with_its_incarnation() -> None:
     before = Receiver(B)
     after = Receiver(B)
-    data, asked = seal_request(KEY, A, B, before.incarnation, b"fail over")
+    data, sent = seal_request(KEY, A, B, before.incarnation, b"fail over")
     request = after.open_request(data, (KEY,))
     assert request.stale
     with pytest.raises(StaleIncarnation) as stale:
-        open_answer(after.seal_challenge(request), asked)
+        open_answer(after.seal_challenge(request), sent)
     assert stale.value.incarnation == after.incarnation
-    data, asked = seal_request(KEY, A, B, stale.value.incarnation, b"fail over")
+    data, sent = seal_request(KEY, A, B, stale.value.incarnation, b"fail over")
     assert not after.open_request(data, (KEY,)).stale
 
 
-def test_the_memory_of_requests_is_bounded_and_forgets_no_replay(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_replay_cache_is_bounded_and_still_refuses_replays(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(envelope, "MAX_REMEMBERED", 10)
     receiver = Receiver(B)
-    taken = []
+    accepted = []
     for _ in range(25):
         data, _asked = seal_request(KEY, A, B, receiver.incarnation, b"x")
         assert not receiver.open_request(data, (KEY,)).stale
-        taken.append(data)
+        accepted.append(data)
         assert len(receiver._seen) < 10
-    for data in taken:
+    for data in accepted:
         try:
             assert receiver.open_request(data, (KEY,)).stale
         except SealRefused as error:
             assert error.refusal is SealProblem.REPLAY
 
 
-def test_wrong_keys_and_wrong_nodes() -> None:
+def test_wrong_keys_and_wrong_nodes_are_refused() -> None:
     receiver = Receiver(B)
     incarnation = receiver.incarnation
     assert refused(receiver, seal_request(OTHER, A, B, incarnation, b"x")[0]) is SealProblem.BAD_SIGNATURE
@@ -89,7 +89,7 @@ def test_wrong_keys_and_wrong_nodes() -> None:
     assert receiver.open_request(data, (KEY, NEXT)).key == NEXT
 
 
-def test_an_answer_answers_one_request_only() -> None:
+def test_a_reply_is_valid_for_its_own_request_only() -> None:
     receiver = Receiver(B)
     first, asked_first = seal_request(KEY, A, B, receiver.incarnation, b"1")
     _, asked_second = seal_request(KEY, A, B, receiver.incarnation, b"2")
@@ -105,23 +105,23 @@ def test_an_answer_answers_one_request_only() -> None:
 
 def test_a_challenge_cannot_be_forged() -> None:
     receiver = Receiver(B)
-    data, asked = seal_request(KEY, A, B, NO_INCARNATION, b"x")
+    data, sent = seal_request(KEY, A, B, NO_INCARNATION, b"x")
     challenge = bytearray(receiver.seal_challenge(receiver.open_request(data, (KEY,))))
     challenge[-1] ^= 1
     with pytest.raises(SealRefused):
-        open_answer(bytes(challenge), asked)
+        open_answer(bytes(challenge), sent)
 
 
 @given(st.binary(max_size=400))
 def test_garbage_is_malformed(data: bytes) -> None:
     assert refused(Receiver(B), data) in (SealProblem.MALFORMED, SealProblem.VERSION)
-    _, asked = seal_request(KEY, A, B, NO_INCARNATION, b"x")
+    _, sent = seal_request(KEY, A, B, NO_INCARNATION, b"x")
     with pytest.raises(SealRefused):
-        open_answer(data, asked)
+        open_answer(data, sent)
 
 
 @given(st.data())
-def test_every_bit_counts(data: st.DataObject) -> None:
+def test_a_message_with_a_flipped_bit_is_refused(data: st.DataObject) -> None:
     receiver = Receiver(B)
     message = bytearray(seal_request(KEY, A, B, receiver.incarnation, b"payload")[0])
     at = data.draw(st.integers(0, len(message) - 1))
@@ -131,7 +131,7 @@ def test_every_bit_counts(data: st.DataObject) -> None:
     assert not receiver._seen
 
 
-def test_truncation_and_excess_are_refused() -> None:
+def test_truncated_and_oversized_messages_are_refused() -> None:
     receiver = Receiver(B)
     message, _ = seal_request(KEY, A, B, receiver.incarnation, b"payload")
     for length in range(len(message)):

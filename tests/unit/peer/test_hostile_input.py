@@ -1,4 +1,4 @@
-"""What fuzzing has found, each once: input from a taken gateway or a broken process, and what becomes of it."""
+"""Regression tests for malformed input that fuzzing has found, from the peer or from a worker."""
 
 from __future__ import annotations
 
@@ -43,18 +43,18 @@ DEEP = b"[" * 100_000
         b"",
     ],
 )
-def test_json_that_cannot_be_written_again_is_none(data: bytes) -> None:
+def test_json_that_cannot_be_serialized_again_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError):
         read_json(data)
 
 
-def test_other_json_is_read_as_ever() -> None:
-    found = {"a": [1, -2.5, 1e3, None, True], "ü": "\ud83d\ude00 \\ud800 é"}
-    found = json.loads(json.dumps(found))
-    assert read_json(json.dumps(found).encode()) == read_json(json.dumps(found, ensure_ascii=False).encode()) == found
+def test_valid_json_is_read_unchanged() -> None:
+    data = {"a": [1, -2.5, 1e3, None, True], "ü": "\ud83d\ude00 \\ud800 é"}
+    data = json.loads(json.dumps(data))
+    assert read_json(json.dumps(data).encode()) == read_json(json.dumps(data, ensure_ascii=False).encode()) == data
 
 
-def asked(world: World, payload: bytes) -> Any:
+def send_raw_request(world: World, payload: bytes) -> Any:
     """Let gateway B ask A for something, whatever it is."""
     rpc = world.a.agent.rpc
     keys = world.b.store.keys()
@@ -65,28 +65,26 @@ def asked(world: World, payload: bytes) -> Any:
     return json.loads(open_answer(base64.b64decode(answer), request))
 
 
-def test_half_a_character_of_the_other_gateway_is_not_understood(
-    world: World, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_lone_surrogate_from_the_peer_is_refused(world: World, caplog: pytest.LogCaptureFixture) -> None:
     facts = {**world.b.agent.cluster.own_info().__dict__, "name": "\ud800"}
     before = world.a.store.peer()
-    answer = asked(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
+    answer = send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
     assert not answer["ok"]
     assert "does not understand" in answer["error"]["message"]
     assert world.a.store.peer() == before
-    assert not [one for one in caplog.records if one.levelno >= logging.ERROR]
+    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-def test_no_port_of_the_other_gateway_is_remembered_that_is_none(world: World) -> None:
+def test_an_invalid_http_port_of_the_peer_is_not_stored(world: World) -> None:
     """Read from the node store it would count as damage."""
     facts = {**world.b.agent.cluster.own_info().__dict__, "http_port": 0}
     before = world.a.store.peer()
-    asked(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
+    send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
     assert world.a.store.peer() == before
     world.a.store.check_integrity()
 
 
-def test_nesting_without_end_of_a_joiner_is_not_understood(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_deeply_nested_pairing_request_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     with in_memory() as root:
         world = World(root)
         code = world.a.service.create(settings_of_one())["code"]
@@ -99,18 +97,18 @@ def test_nesting_without_end_of_a_joiner_is_not_understood(caplog: pytest.LogCap
         answer = json.loads(joiner.on_answer(post(joiner.request(DEEP))))
         world.close()
     assert "does not understand" in answer["error"]["message"]
-    assert not [one for one in caplog.records if one.levelno >= logging.ERROR]
+    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-def test_a_joiner_that_asks_for_echoes_again_and_again_gets_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     running: list[str] = []
-    most = 0
+    max_running = 0
 
     class Window(HeardWindow):
         def start(self, duration_s: float = 0) -> None:
             nonlocal most
             running.append("window")
-            most = max(most, len(running))
+            max_running = max(max_running, len(running))
 
         def result(self) -> list[str]:
             running.clear()
@@ -131,13 +129,13 @@ def test_a_joiner_that_asks_for_echoes_again_and_again_gets_one_at_a_time(monkey
         facts = write(describe_self(cluster, world.b.heartbeat, world.b.config))
         for _ in range(5):
             for verb, arguments in (("introduce", {"facts": facts, "ends": ENDS_OF_B}), ("echo", {"token": "5" * 64})):
-                asked = json.dumps({"verb": verb, "arguments": arguments}).encode()
-                assert json.loads(joiner.on_answer(post(joiner.request(asked))))["ok"]
+                payload = json.dumps({"verb": verb, "arguments": arguments}).encode()
+                assert json.loads(joiner.on_answer(post(joiner.request(payload))))["ok"]
         world.close()
-    assert most == 1
+    assert max_running == 1
 
 
-class _Talk:
+class _FixedReplyJoiner:
     """A gateway with a code that answers the same to everything."""
 
     def __init__(self, answer: bytes) -> None:
@@ -151,26 +149,26 @@ class _Talk:
 
 
 @pytest.mark.parametrize("answer", [DEEP, b'{"ok": true, "result": {"heard": 5}}'])
-def test_an_answer_of_a_gateway_with_a_code_that_makes_no_sense_fails_the_join(answer: bytes) -> None:
-    joiner: Any = _Talk(answer)
-    talk = _Conversation(joiner, lambda *words: b"", None, 80, "/pair")  # type: ignore[arg-type]
+def test_a_malformed_pairing_reply_fails_the_join(answer: bytes) -> None:
+    joiner: Any = _FixedReplyJoiner(answer)
+    talk = _Conversation(joiner, lambda *arguments: b"", None, 80, "/pair")  # type: ignore[arg-type]
     with pytest.raises(PairingFailed, match="invalid"):
         JoinManager._exchange_echoes(talk, {}, 5555)
 
 
-def ended(kind: type[WorkerProcess], said: bytes) -> WorkerProcess:
+def worker_with_output(kind: type[WorkerProcess], output: bytes) -> WorkerProcess:
     """Return the agent's end of a process that has said something."""
     child = kind()
     (prompt, far) = socket.socketpair()
     prompt.setblocking(False)
     child._prompt = prompt
-    far.sendall(said + b"\n")
+    far.sendall(output + b"\n")
     far.close()
     return child
 
 
 @pytest.mark.parametrize(
-    "said",
+    "output",
     [
         b"{",
         b"[]",
@@ -184,40 +182,40 @@ def ended(kind: type[WorkerProcess], said: bytes) -> WorkerProcess:
     ],
 )
 @pytest.mark.parametrize("kind", [ReplicatorProcess, ServicesProcess])
-def test_a_process_that_makes_no_sense_is_given_up_and_the_heartbeat_goes_on(
-    kind: type[WorkerProcess], said: bytes
+def test_a_worker_with_malformed_output_is_stopped_without_an_exception(
+    kind: type[WorkerProcess], output: bytes
 ) -> None:
-    child: Any = ended(kind, said)
-    hand = DatabaseClient(child) if kind is ReplicatorProcess else ServicesClient(child, lambda *words: None)
-    if (found := hand.receive()) is not None:
-        assert found == [], "it says nothing that concerns the core"
+    child: Any = worker_with_output(kind, output)
+    hand = DatabaseClient(child) if kind is ReplicatorProcess else ServicesClient(child, lambda *arguments: None)
+    if (events := hand.receive()) is not None:
+        assert events == [], "it says nothing that concerns the core"
         assert hand.receive() is None, "it has gone"
     assert child.fileno() is None
     assert not child.alive()
 
 
-def test_words_of_a_process_are_recorded_as_words() -> None:
+def test_a_workers_malformed_error_is_recorded_as_text() -> None:
     recorded: list[Any] = []
-    child: Any = ended(ServicesProcess, b'{"event": "failed", "error": {"message": 5, "remedy": ["x"]}}')
-    ServicesClient(child, lambda *words: recorded.append(words)).receive()
+    child: Any = worker_with_output(ServicesProcess, b'{"event": "failed", "error": {"message": 5, "remedy": ["x"]}}')
+    ServicesClient(child, lambda *arguments: recorded.append(arguments)).receive()
     child.stop()
     assert recorded == [("service_failed", "warning", "5", ("['x']",))]
 
 
-@pytest.mark.parametrize("said", [b"{", b"[]", b'{"id": 1}', b'{"id": 1, "ok": true, "result": 5}', DEEP])
-def test_an_answer_of_a_process_that_makes_no_sense_is_none(said: bytes) -> None:
+@pytest.mark.parametrize("output", [b"{", b"[]", b'{"id": 1}', b'{"id": 1, "ok": true, "result": 5}', DEEP])
+def test_a_malformed_worker_reply_raises_worker_down(output: bytes) -> None:
     child = ReplicatorProcess()
     (patient, far) = socket.socketpair()
     child._patient = patient
     with far:
-        far.sendall(said + b"\n")
+        far.sendall(output + b"\n")
         with pytest.raises(WorkerDown, match="invalid"):
             child.ask("look")
     assert not child.alive()
     child.stop()
 
 
-def test_names_of_files_that_are_no_text_can_be_shown(tmp_path: Path) -> None:
+def test_a_file_name_that_is_not_utf8_is_escaped(tmp_path: Path) -> None:
     manifest = Manifest(Tree("portal", str(tmp_path)))
     manifest._unreadable = {b"caf\xe9"}
     (name,) = manifest.summary().unreadable
@@ -228,6 +226,6 @@ MANY = "9" * 5000
 
 
 @pytest.mark.parametrize("line", [f"recv {MANY} x", f"{MANY} 50% 1MB/s 0:00:01 (xfr#{MANY}, to-chk=0/1)"])
-def test_a_number_without_end_in_what_rsync_says_is_none(line: str) -> None:
+def test_an_overlong_number_in_rsync_output_is_ignored(line: str) -> None:
     assert dry_run.planned(dry_run.items([line])) == dry_run.DryRun()
     assert dry_run.progress(line) is None

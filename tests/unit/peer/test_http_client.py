@@ -67,7 +67,7 @@ GOOD = PeerRoute("127.0.0.9", "127.0.0.2")
 DEAD = PeerRoute("127.0.0.9", "127.0.0.3")
 
 
-def test_posts_from_the_own_address(server: Server) -> None:
+def test_a_request_is_sent_from_the_routes_local_address(server: Server) -> None:
     assert post([GOOD], server.port, "/x/peer", b"body", 2) == b"hello"
     assert server.callers == ["127.0.0.9"]
     head = server.requests[0].split(b"\r\n")
@@ -80,7 +80,7 @@ def test_the_next_route_is_tried(server: Server) -> None:
     assert post([DEAD, absent, GOOD], server.port, "/", b"body", 2) == b"hello"
 
 
-def test_no_route_says_why_for_each(server: Server) -> None:
+def test_the_error_names_the_failure_of_each_route(server: Server) -> None:
     with pytest.raises(PeerUnavailable, match=r"127\.0\.0\.3: connection refused") as failed:
         post([DEAD], server.port, "/", b"body", 2)
     assert failed.value.remedy
@@ -88,7 +88,7 @@ def test_no_route_says_why_for_each(server: Server) -> None:
         post([], server.port, "/", b"body", 2)
 
 
-def test_what_must_not_arrive_twice_is_sent_once(server: Server) -> None:
+def test_a_non_repeatable_request_is_sent_once(server: Server) -> None:
     server.answer = b""
     with pytest.raises(PeerUnavailable):
         post([GOOD, GOOD], server.port, "/", b"body", 2, repeatable=False)
@@ -98,7 +98,7 @@ def test_what_must_not_arrive_twice_is_sent_once(server: Server) -> None:
     assert len(server.requests) == 3
 
 
-def test_but_a_route_that_cannot_be_connected_is_passed_over(server: Server) -> None:
+def test_a_non_repeatable_request_skips_a_route_that_cannot_connect(server: Server) -> None:
     assert post([DEAD, GOOD], server.port, "/", b"body", 2, repeatable=False) == b"hello"
 
 
@@ -123,24 +123,24 @@ def test_unusable_answers_are_refused(server: Server, answer: bytes) -> None:
         post([GOOD], server.port, "/", b"body", 2)
 
 
-def test_an_answer_in_chunks_is_taken(server: Server) -> None:
+def test_a_chunked_reply_is_accepted(server: Server) -> None:
     server.answer = CHUNKED + b"4\r\nhell\r\n1\r\no\r\n0\r\n\r\n"
     assert post([GOOD], server.port, "/", b"body", 2) == b"hello"
 
 
-def test_no_chunk_makes_an_answer_longer_than_allowed(server: Server) -> None:
+def test_a_chunked_reply_cannot_exceed_the_size_limit(server: Server) -> None:
     """A size of -1 was read as "until the end": as much as a stranger can send within the time."""
     size = 64 * 2**20
     server.answer = CHUNKED + b"-1\r\n" + bytes(size)
     tracemalloc.start()
     with pytest.raises(PeerUnavailable):
         post([GOOD], server.port, "/", b"body", 5)
-    _, most = tracemalloc.get_traced_memory()
+    _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert most < size / 2
+    assert peak < size / 2
 
 
-def test_the_time_is_bounded(server: Server) -> None:
+def test_a_hanging_server_times_out(server: Server) -> None:
     given_up = threading.Event()
 
     def hang() -> bytes:
@@ -169,14 +169,14 @@ def test_a_route_that_connects_and_stalls_is_overtaken_and_then_tried_last(serve
     assert "MTU" in failed.value.remedy
 
 
-def test_reachable(server: Server) -> None:
+def test_reachable_reports_whether_a_port_accepts_connections(server: Server) -> None:
     assert reachable(GOOD, server.port) == ""
     assert "refused" in reachable(DEAD, server.port)
     assert http_client.CONNECT_TIMEOUT_S <= 1
 
 
 @pytest.mark.parametrize(
-    ("text", "found"),
+    ("text", "expected"),
     [
         ("192.0.2.1", ("192.0.2.1", 80)),
         (" 192.0.2.1:8080 ", ("192.0.2.1", 8080)),
@@ -185,8 +185,8 @@ def test_reachable(server: Server) -> None:
         ("[2001:db8::1]:8080", ("2001:db8::1", 8080)),
     ],
 )
-def test_addresses(text: str, found: tuple[str, int]) -> None:
-    assert parse_address(text, 80) == found
+def test_parse_address_returns_host_and_port(text: str, expected: tuple[str, int]) -> None:
+    assert parse_address(text, 80) == expected
 
 
 @pytest.mark.parametrize(
@@ -210,13 +210,13 @@ def test_addresses(text: str, found: tuple[str, int]) -> None:
         "192.0.2.1:",
     ],
 )
-def test_what_is_no_address(text: str) -> None:
+def test_parse_address_refuses_invalid_input(text: str) -> None:
     with pytest.raises(RequestRefused):
         parse_address(text, 80)
 
 
 @pytest.mark.parametrize("drop", [b"X: y\r\n", b"HTTP/1.1 100 Continue\r\n\r\n", b""])
-def test_an_answer_that_drips_is_bounded_too(drop: bytes) -> None:
+def test_a_trickling_reply_times_out(drop: bytes) -> None:
     listener = socket.create_server(("127.0.0.2", 0))
     dried_up = threading.Event()
 

@@ -13,9 +13,10 @@ from unittest.mock import Mock
 import pytest
 from sqlalchemy import text
 
-from flask_hsmx_cluster.agent import cluster as cluster_module
 from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PairingFailed, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.peer import join
+from flask_hsmx_cluster.peer.own_facts import describe_self
 from flask_hsmx_cluster.preflight import checks
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, port, settings_of_one, without_real_links
 
@@ -35,20 +36,20 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
 
 def state_of(world: World) -> list[Any]:
     """Everything that forming may change."""
-    found = []
+    state = []
     for gateway in world.gateways.values():
         store = gateway.store
-        found.append(
+        state.append(
             (store.revision_state(), store.keys(), store.joining(), store.peer(), gateway.heartbeat.membership)
         )
-    return found
+    return state
 
 
 def keys_of(error: ChecksFailed) -> set[str]:
     return {finding.key for finding in error.findings if finding.blocking}
 
 
-def test_created_cluster_claims_at_once_and_shows_a_code(world: World) -> None:
+def test_a_new_cluster_becomes_active_at_once_and_shows_a_code(world: World) -> None:
     made = world.a.service.create(settings_of_one())
     assert made["revision"] == 1
     assert made["expires_in_s"] == 600
@@ -63,7 +64,7 @@ def test_created_cluster_claims_at_once_and_shows_a_code(world: World) -> None:
     assert world.a.service.status()["pairing"].keys() == {"expires_in_s"}
 
 
-def test_joined_both_hold_the_same_settings_and_keys(world: World) -> None:
+def test_after_a_join_both_have_the_same_settings_and_keys(world: World) -> None:
     world.form()
     a = world.a
     b = world.b
@@ -84,7 +85,7 @@ def test_joined_both_hold_the_same_settings_and_keys(world: World) -> None:
     assert (a.heartbeat.role, b.heartbeat.role) == ("active", "passive")
 
 
-def test_gateways_from_an_image_in_which_an_agent_has_run_join(world: World) -> None:
+def test_gateways_cloned_from_a_booted_image_can_join(world: World) -> None:
     for name in "AB":
         world.gateways[name].store.close()
     shutil.rmtree(world.root / "B")
@@ -99,12 +100,12 @@ def test_gateways_from_an_image_in_which_an_agent_has_run_join(world: World) -> 
     assert len(a.store.revision_state().applied.settings.nodes) == 2
 
 
-def test_gateways_with_one_identity_that_are_not_told_apart_join(world: World) -> None:
+def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
     """Both have one machine id, and the store knew no network card yet."""
     a = world.a
     b = world.b
     (world.root / "B" / "machine-id").write_text("machine A")
-    with b.store._invalidating_session() as session:
+    with b.store.file.invalidating_session() as session:
         session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
     world.form()
     assert a.store.node_id != b.store.node_id
@@ -133,14 +134,14 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
     ("code", "says"),
     [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "cannot contain 'U'"), ("0" * 19 + "1", "typing error")],
 )
-def test_a_typo_is_told_before_anything_is_sent(world: World, code: str, says: str) -> None:
+def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: str, says: str) -> None:
     world.a.service.create(settings_of_one())
     with pytest.raises(PairingFailed, match=says):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert not world.posted
 
 
-def test_wrong_codes_change_nothing_and_keep_nobody_out_who_has_the_right_one(world: World) -> None:
+def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: World) -> None:
     """Anybody on the guests' network can send them: a dead gateway must be replaceable all the same."""
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
@@ -157,7 +158,7 @@ def test_wrong_codes_change_nothing_and_keep_nobody_out_who_has_the_right_one(wo
 
 
 @pytest.mark.parametrize("at", [2, 3, 7])
-def test_whose_code_is_refused_because_of_a_restart_is_told_to_repeat_it(world: World, at: int) -> None:
+def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     messages = iter(range(1, 100))
 
@@ -173,25 +174,25 @@ def test_whose_code_is_refused_because_of_a_restart_is_told_to_repeat_it(world: 
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
-def test_a_code_of_an_earlier_boot_is_dead(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_code_from_an_earlier_boot_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     monkeypatch.setattr("flask_hsmx_cluster.agent.store.store.machine_boot_id", lambda: "another boot")
     with pytest.raises(PairingFailed, match="no valid pairing code"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
-def test_an_expired_code_is_dead_and_forgotten(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     later = checks.time.clock_gettime(checks.time.CLOCK_BOOTTIME) + 601
     monkeypatch.setattr("flask_hsmx_cluster.peer.invitation.boot_time_s", lambda: later)
     with pytest.raises(PairingFailed, match="no valid pairing code") as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "`flask cluster pairing-code`" in refused.value.remedy, "what the first gateway does not refuse"
-    world.a.jobs()["housekeeping"][1]()
+    world.a.jobs()["expire the pairing code"][1]()
     assert world.a.store.pairing() is None
 
 
-def test_a_used_code_serves_nobody_else(world: World) -> None:
+def test_a_used_code_is_refused_for_another_gateway(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.b.service.leave(force=True)
@@ -226,7 +227,7 @@ def _no_carrier(world: World) -> None:
     world.b.heartbeat.own_ports[2]["carrier"] = False
 
 
-def _no_carrier_there(world: World) -> None:
+def _no_carrier_on_inviter(world: World) -> None:
     world.a.heartbeat.own_ports[2]["carrier"] = False
 
 
@@ -234,7 +235,7 @@ def _renamed_port(world: World) -> None:
     world.b.heartbeat.own_ports[0] = port("eth7", world.b.heartbeat.mac, "10.0.0.2/24")
 
 
-def _stranger(world: World) -> None:
+def _address_in_use(world: World) -> None:
     world.b.heartbeat.stranger = "02:66:66:66:66:66"
 
 
@@ -243,10 +244,10 @@ def _other_network(world: World) -> None:
 
 
 def _same_name(world: World) -> None:
-    world.b.agent.cluster.config = replace(world.b.config, node_name="a")
+    object.__setattr__(world.b.config, "node_name", "a")
 
 
-def _deaf(world: World) -> None:
+def _unheard_link(world: World) -> None:
     HeardWindow.unheard = {"backup"}
 
 
@@ -254,12 +255,12 @@ FAULTS: list[tuple[str, Callable[[World], None]]] = [
     ("port_missing", _missing_port),
     ("address_missing", _missing_address),
     ("no_carrier", _no_carrier),
-    ("no_carrier", _no_carrier_there),
+    ("no_carrier", _no_carrier_on_inviter),
     ("port_names_differ", _renamed_port),
-    ("virtual_ip_in_use", _stranger),
+    ("virtual_ip_in_use", _address_in_use),
     ("not_same_network", _other_network),
     ("node_name", _same_name),
-    ("heartbeat_unreachable", _deaf),
+    ("heartbeat_unreachable", _unheard_link),
 ]
 
 
@@ -287,19 +288,14 @@ def test_unreachable_web_app_refuses(world: World, monkeypatch: pytest.MonkeyPat
     assert state_of(world) == before
 
 
+def let_joiner_report(monkeypatch: pytest.MonkeyPatch, **changes: int) -> None:
+    monkeypatch.setattr(join, "describe_self", lambda *parts: replace(describe_self(*parts), **changes))
+
+
 def test_incompatible_protocol_refuses(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
-    real = cluster_module.Cluster.facts
-    monkeypatch.setattr(
-        cluster_module.Cluster,
-        "facts",
-        lambda self, ports: (
-            replace(real(self, ports), protocol=9, protocol_least=9)
-            if self.config.node_name == "B"
-            else real(self, ports)
-        ),
-    )
+    let_joiner_report(monkeypatch, protocol=9, protocol_least=9)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "protocol_incompatible" in keys_of(failed.value)
@@ -309,10 +305,7 @@ def test_incompatible_protocol_refuses(world: World, monkeypatch: pytest.MonkeyP
 def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
     code = world.a.service.create({**settings_of_one(), "notify": [target]})["code"]
-    facts = world.b.agent.cluster.facts
-    monkeypatch.setattr(
-        world.b.agent.cluster, "facts", lambda ports: replace(facts(ports), protocol=5, protocol_least=1)
-    )
+    let_joiner_report(monkeypatch, protocol=5, protocol_least=1)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
     assert [(finding.key, finding.remedy[:8]) for finding in failed.value.findings] == [
@@ -320,7 +313,7 @@ def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeyp
     ]
 
 
-def test_full_disk_and_taken_port_refuse(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_disk_or_a_port_in_use_refuses_the_join(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: type("Usage", (), {"free": 1_000_000})())
     with pytest.raises(ChecksFailed) as failed:
         world.a.service.create(settings_of_one())
@@ -329,7 +322,7 @@ def test_full_disk_and_taken_port_refuse(world: World, monkeypatch: pytest.Monke
     assert world.a.heartbeat.membership is None
 
 
-def test_gateway_of_a_cluster_joins_no_other(world: World) -> None:
+def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
     world.form()
     with pytest.raises(RequestRefused, match="already"):
         world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
@@ -339,7 +332,7 @@ def test_gateway_of_a_cluster_joins_no_other(world: World) -> None:
         world.a.service.pairing_code()
 
 
-def test_backup_link_that_only_one_side_has_is_refused(world: World) -> None:
+def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
     with pytest.raises(ChecksFailed) as failed:
@@ -348,7 +341,7 @@ def test_backup_link_that_only_one_side_has_is_refused(world: World) -> None:
     assert state_of(world) == before
 
 
-def test_kernel_that_refuses_on_the_creator_changes_nothing(world: World) -> None:
+def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
     world.a.heartbeat.refuse = "No such device"
@@ -358,7 +351,7 @@ def test_kernel_that_refuses_on_the_creator_changes_nothing(world: World) -> Non
     assert state_of(world) == before
 
 
-def test_kernel_that_refuses_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
+def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.b.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
@@ -368,7 +361,7 @@ def test_kernel_that_refuses_on_the_joiner_leaves_a_cluster_of_one(world: World)
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
 
 
-def test_a_joiner_that_can_neither_follow_nor_forget_tries_again(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """It must not tell the other gateway that it has left, and come up as a member after all."""
     code = world.a.service.create(settings_of_one())["code"]
     world.b.heartbeat.refuse = "No such device"
@@ -388,7 +381,7 @@ def test_a_joiner_that_can_neither_follow_nor_forget_tries_again(world: World, m
     assert world.b.store.keys() == world.a.store.keys()
 
 
-def test_kernel_that_refuses_creation_leaves_nothing(world: World) -> None:
+def test_a_kernel_error_during_creation_leaves_no_cluster(world: World) -> None:
     world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.a.service.create(settings_of_one())
@@ -400,7 +393,7 @@ def test_kernel_that_refuses_creation_leaves_nothing(world: World) -> None:
 # -- lost messages ----------------------------------------------------------------------------------------------
 
 
-class Loser:
+class MessageDropper:
     """Loses the answer (or the request) of the n-th message to A, once or from then on."""
 
     def __init__(self, at: int, request: bool, for_good: bool) -> None:
@@ -422,9 +415,9 @@ class Loser:
 
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(2, 9))
-def test_one_lost_message_does_not_matter(world: World, at: int, request_lost: bool) -> None:
+def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: bool) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    world.tap = Loser(at, request_lost, for_good=False)
+    world.tap = MessageDropper(at, request_lost, for_good=False)
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
     assert world.a.store.revision_state().applied.number == 2
@@ -433,11 +426,11 @@ def test_one_lost_message_does_not_matter(world: World, at: int, request_lost: b
 @pytest.mark.parametrize("restart", ["", "AB"])
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(1, 10))
-def test_connection_lost_for_good_ends_in_both_or_neither(
+def test_a_lost_connection_ends_with_both_joined_or_neither(
     world: World, at: int, request_lost: bool, restart: str
 ) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    world.tap = Loser(at, request_lost, for_good=True)
+    world.tap = MessageDropper(at, request_lost, for_good=True)
     with suppress(ClusterError):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     for name in restart:
@@ -464,7 +457,7 @@ def finish(world: World) -> str | None:
 
 def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    world.tap = Loser(7, request=False, for_good=True)  # the answer to commit, and all after it
+    world.tap = MessageDropper(7, request=False, for_good=True)  # the answer to commit, and all after it
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert [alarm["key"] for alarm in world.b.service.status()["alarms"]] == ["joining"]
@@ -476,7 +469,7 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
 
 def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    world.tap = Loser(7, request=False, for_good=True)
+    world.tap = MessageDropper(7, request=False, for_good=True)
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert "`flask cluster leave --force`" in world.b.service.status()["alarms"][0]["remedy"]

@@ -1,4 +1,4 @@
-"""A gateway leaves its cluster: in order, by force, without a disk, or dying amid it."""
+"""A gateway leaves its cluster: normally, by force, with a full disk, or with a crash in between."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefu
 from tests.unit.gateways import ENDS_OF_B, Stop, World, deliver, full_disk, hold_s
 
 
-def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) -> None:
+def test_after_the_passive_gateway_leaves_the_active_one_has_a_new_key(world: World) -> None:
     key = world.a.store.keys()[0]
     assert world.b.service.leave() == {"left": True, "peer_informed": True}
     assert world.b.heartbeat.membership is None
@@ -27,13 +27,13 @@ def test_the_passive_leaves_and_the_active_goes_on_with_a_new_key(world: World) 
     assert hold_s(world.b) == 3
 
 
-def test_the_active_hands_over_before_it_leaves(world: World) -> None:
+def test_the_active_gateway_hands_over_before_it_leaves(world: World) -> None:
     assert world.a.service.leave()["peer_informed"]
     assert world.a.heartbeat.requests == [("failover", {})]
     assert world.b.heartbeat.role == "active"
 
 
-def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
+def test_leaving_needs_force_while_the_peer_is_unreachable(world: World) -> None:
     world.cut = True
     with pytest.raises(PeerUnavailable, match="cannot be notified"):
         world.b.service.leave()
@@ -42,7 +42,7 @@ def test_leaving_an_absent_gateway_needs_force(world: World) -> None:
     assert not world.b.store.keys()
 
 
-def test_an_active_that_cannot_hand_over_stays_unless_forced(world: World) -> None:
+def test_an_active_gateway_that_cannot_hand_over_stays_unless_forced(world: World) -> None:
     world.b.heartbeat.role = "standalone"
     with pytest.raises(RequestRefused, match="cannot take over"):
         world.a.service.leave()
@@ -51,7 +51,7 @@ def test_an_active_that_cannot_hand_over_stays_unless_forced(world: World) -> No
 
 
 @pytest.mark.parametrize("name", ["A", "B"])
-def test_a_leave_that_cannot_be_written_leaves_a_member(world: World, name: str) -> None:
+def test_a_gateway_stays_a_member_if_its_leave_cannot_be_stored(world: World, name: str) -> None:
     gateway = world.gateways[name]
     other = world.gateways["B" if name == "A" else "A"]
     with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):
@@ -66,7 +66,7 @@ def test_a_leave_that_cannot_be_written_leaves_a_member(world: World, name: str)
 
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", [1, 2])
-def test_a_gateway_that_dies_while_it_leaves_is_a_member_or_none(world: World, at: int, delivered: bool) -> None:
+def test_a_crash_during_a_leave_leaves_a_consistent_state(world: World, at: int, delivered: bool) -> None:
     """Never one of a cluster that has gone on without it: it would serve with the old key and settings."""
     world.b.service.peer_ports()  # the first request of an agent's run is sent twice
     world.tap = Stop(at, delivered)
@@ -85,7 +85,7 @@ def test_a_gateway_that_dies_while_it_leaves_is_a_member_or_none(world: World, a
     assert hold_s(world.b) == 3
 
 
-def test_who_has_left_is_a_stranger(world: World) -> None:
+def test_requests_of_a_gateway_that_has_left_are_refused(world: World) -> None:
     old_keys = world.b.store.keys()
     revision_state = world.b.store.revision_state()
     world.b.service.leave()

@@ -1,4 +1,4 @@
-"""What the two agents make of probes, answers and settings that do not arrive."""
+"""MTU black holes, lost replies and undelivered settings between two agents."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def arriving(world: World, monkeypatch: pytest.MonkeyPatch) -> Arriving:
 
 
 def alarms(gateway: Gateway) -> dict[str, str]:
-    return {one["key"]: one["text"] for one in gateway.service.status()["alarms"]}
+    return {alarm["key"]: alarm["text"] for alarm in gateway.service.status()["alarms"]}
 
 
 def measured(world: World) -> tuple[list[str], str]:
@@ -40,7 +40,7 @@ def measured(world: World) -> tuple[list[str], str]:
     return list(alarms(world.a)), world.a.agent.cluster.best_first(("sync", "backup"), [])[0]
 
 
-def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: World, arriving: Arriving) -> None:
+def test_a_black_hole_alarms_on_both_gateways_and_is_avoided_until_repaired(world: World, arriving: Arriving) -> None:
     assert measured(world) == (["mtu_sync"], "backup")
     assert "From B to A, packets of 1500 bytes arrive, but packets of 9000 bytes do not." in alarms(world.b)["mtu_sync"]
     world.cut = True
@@ -51,7 +51,7 @@ def test_a_black_hole_is_named_on_both_and_avoided_until_it_is_mended(world: Wor
     assert not alarms(world.b)
 
 
-def test_a_black_hole_is_better_than_a_cut_cable(world: World, arriving: Arriving) -> None:
+def test_a_path_with_a_black_hole_is_preferred_to_one_that_is_down(world: World, arriving: Arriving) -> None:
     world.a.heartbeat.path_states["backup"] = "down"
     assert measured(world) == (["mtu_sync"], "sync")
 
@@ -62,13 +62,13 @@ def test_lost_packets_are_no_black_hole(world: World, arriving: Arriving, rounds
     assert measured(world) == ([], "sync")
 
 
-def test_an_older_partner_is_not_judged(world: World, arriving: Arriving) -> None:
+def test_a_peer_without_mtu_probes_causes_no_alarm(world: World, arriving: Arriving) -> None:
     measured(world)
     del world.b.agent.rpc.handlers._declarations["probe_mtu"]
     assert measured(world) == ([], "sync")
 
 
-def test_a_lost_answer_is_given_again_over_another_link_only(world: World) -> None:
+def test_a_cached_reply_is_repeated_only_over_another_link(world: World) -> None:
     def twice(_to: str, _path: str, send: Callable[[], bytes]) -> bytes:
         first = send()
         assert world.answer_from("10.8.0.2") == first
@@ -87,14 +87,18 @@ def test_settings_that_do_not_arrive_are_an_alarm(world: World, monkeypatch: pyt
     snapshot = FakeHeartbeat.snapshot
 
     def heard(heartbeat: FakeHeartbeat) -> dict[str, Any]:
-        seen = snapshot(heartbeat)
+        current = snapshot(heartbeat)
         assert heartbeat.other
         assert heartbeat.other.membership
-        seen["peer"] |= {"role": role, "revision": heartbeat.other.membership.revision}
-        return seen
+        current["peer"] |= {"role": role, "revision": heartbeat.other.membership.revision}
+        return current
 
     def alarmed() -> list[str]:
-        return [name for name, one in world.gateways.items() if deliver(one) and "settings_undelivered" in alarms(one)]
+        return [
+            name
+            for name, gateway in world.gateways.items()
+            if deliver(gateway) and "settings_undelivered" in alarms(gateway)
+        ]
 
     monkeypatch.setattr(FakeHeartbeat, "snapshot", heard)
     world.cut = True

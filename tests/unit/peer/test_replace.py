@@ -51,7 +51,7 @@ def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
     assert world.a.store.peer() is None
 
 
-def test_who_leaves_a_dead_one_or_wants_a_code_is_led_to_replacing_it(world: World) -> None:
+def test_refusals_about_a_dead_peer_advise_replacing_it(world: World) -> None:
     dead(world)
     for act in (world.a.service.leave, world.a.service.pairing_code):
         with pytest.raises(ClusterError) as refused:
@@ -60,7 +60,7 @@ def test_who_leaves_a_dead_one_or_wants_a_code_is_led_to_replacing_it(world: Wor
     assert world.a.heartbeat.role == "active"
 
 
-def test_the_new_one_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
+def test_the_new_gateway_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
     dead(world)
     revision_state = world.b.store.revision_state()
     keys = world.b.store.keys()
@@ -87,20 +87,20 @@ def test_a_stranger_does_not_get_in_without_the_code(world: World) -> None:
         world.b.service.join("10.9.0.1", "7KQM-2XWP-9RTC-4HVN", ENDS_OF_B)
 
 
-def test_refused_while_its_agent_answers(world: World) -> None:
+def test_replacing_is_refused_while_the_peers_agent_answers(world: World) -> None:
     with pytest.raises(RequestRefused, match="B is still running: its agent answers"):
         world.a.service.replace()
     assert len(world.a.service.settings()["settings"]["nodes"]) == 2
 
 
-def test_refused_while_it_is_heard(world: World) -> None:
+def test_replacing_is_refused_while_heartbeats_arrive(world: World) -> None:
     dead(world)
     world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     with pytest.raises(RequestRefused, match="its heartbeats arrive on backup"):
         world.a.service.replace()
 
 
-def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
+def test_replacing_is_refused_while_the_peer_answers_for_the_virtual_ip(world: World) -> None:
     world.cut = True  # the cables are cut, the other one serves
     world.a.heartbeat.role = "passive"
     world.b.heartbeat.role = "active"
@@ -109,13 +109,13 @@ def test_refused_while_the_virtual_ip_is_answered_by_it(world: World) -> None:
     assert world.a.store.peer() is not None
 
 
-def test_nobody_to_replace(world: World) -> None:
+def test_replacing_is_refused_without_a_peer(world: World) -> None:
     world.b.service.leave()
     with pytest.raises(RequestRefused, match="no other gateway"):
         world.a.service.replace()
 
 
-def test_if_the_kernel_refuses_nothing_is_forgotten(world: World) -> None:
+def test_a_kernel_error_during_replacing_keeps_the_peer(world: World) -> None:
     dead(world)
     keys = world.a.store.keys()
     world.a.heartbeat.refuse = "The kernel says no."
@@ -163,9 +163,9 @@ def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str)
         assert "replaced" in str(job(world.b))
         assert world.b.heartbeat.membership is None
         assert alarms(world.b) == ["replaced"]
-        found = world.b.service.status()
-        assert found["node"]["phase"] == "out_of_force"
-        assert "was replaced" in found["node"]["why"]
+        status = world.b.service.status()
+        assert status["node"]["phase"] == "out_of_force"
+        assert "was replaced" in status["node"]["why"]
         assert world.b.event_kinds().count("was_replaced") == 1
         world.cut = True
         world.b.heartbeat.role = "standalone"
@@ -184,17 +184,17 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
     c = replaced(world).gateways["C"]
     heartbeat = heartbeat_of(world.b)
     for member in (world.a, c):
-        told = dismissal_of(member)
-        answer = told.answer(heartbeat, "lan0", 100.0)
+        dismissal = dismissal_of(member)
+        answer = dismissal.answer(heartbeat, "lan0", 100.0)
         assert answer
         assert dismissal_of(world.b).heard(answer, RUN)
-        assert not told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
-        assert told.answer(heartbeat, "sync", 100.0)
-        assert told.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
+        assert not dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
+        assert dismissal.answer(heartbeat, "sync", 100.0)
+        assert dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
         assert not dismissal_of(world.b).heard(answer, b"later on"), "a recording, after a restart"
-        assert not any(dismissal_of(one).heard(answer, RUN) for one in (world.a, c)), "their key is newer"
-        assert not any(dismissal_of(world.b).heard(one, RUN) for one in damaged(answer))
-    assert not any(dismissal_of(c).answer(one, "lan0", 200.0) for one in damaged(heartbeat))
+        assert not any(dismissal_of(datagram).heard(answer, RUN) for datagram in (world.a, c)), "their key is newer"
+        assert not any(dismissal_of(world.b).heard(datagram, RUN) for datagram in damaged(answer))
+    assert not any(dismissal_of(c).answer(datagram, "lan0", 200.0) for datagram in damaged(heartbeat))
     world.b.agent.cluster.withdraw()
     world.b.agent.cluster.withdraw()
     assert world.b.heartbeat.role == "standalone"
@@ -204,8 +204,8 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
 
 def test_members_do_not_dismiss_each_other(world: World) -> None:
     c = replaced(world).gateways["C"]
-    for one, other in ((world.a, c), (c, world.a)):
-        assert dismissal_of(one).answer(heartbeat_of(other), "lan0", 100.0) is None
+    for gateway, other in ((world.a, c), (c, world.a)):
+        assert dismissal_of(gateway).answer(heartbeat_of(other), "lan0", 100.0) is None
 
 
 def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
@@ -247,9 +247,7 @@ def damaged(data: bytes) -> list[bytes]:
     return [*changed, *(data[:length] for length in range(len(data)))]
 
 
-def test_a_retired_key_carries_nothing_out_and_is_told_nothing_else(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_request_under_a_retired_key_gets_only_the_dismissal(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     dead(world)
     world.a.service.replace()
     world.cut = False
@@ -283,7 +281,7 @@ def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> No
     assert not world.b.heartbeat.requests, "there is nobody to hand over to"
 
 
-def test_a_full_disk_keeps_no_replaced_gateway_in_force(world: World) -> None:
+def test_a_replaced_gateway_withdraws_even_on_a_full_disk(world: World) -> None:
     dead(world)
     world.a.service.replace()
     world.cut = False
@@ -294,7 +292,7 @@ def test_a_full_disk_keeps_no_replaced_gateway_in_force(world: World) -> None:
         assert alarms(world.b) == ["replaced"]
 
 
-def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
+def test_a_replaced_gateway_cannot_replace_a_peer_that_answers(world: World) -> None:
     dead(world)
     world.a.service.replace()
     world.cut = False
@@ -303,7 +301,7 @@ def test_a_replaced_gateway_replaces_nobody_who_answers(world: World) -> None:
         world.b.service.replace()
 
 
-def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """That version sends no retired keys."""
     propose = Creator.propose_join
 
@@ -319,7 +317,7 @@ def test_a_new_gateway_joins_one_of_an_earlier_version(world: World, monkeypatch
     assert not c.store.retired_keys()
 
 
-def test_no_key_has_the_number_of_a_retired_one(world: World) -> None:
+def test_a_new_key_never_reuses_a_retired_key_id(world: World) -> None:
     replaced(world)
     dead(world, "C")
     world.a.service.replace()

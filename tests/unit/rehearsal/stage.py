@@ -15,7 +15,7 @@ from ..gateways import World
 
 def _named(snapshot, name: str):
     """Let a fake heartbeat name its gateway as the settings do."""
-    return lambda: (seen := snapshot()) | {"node": seen["node"] | {"name": name}}
+    return lambda: (current := snapshot()) | {"node": current["node"] | {"name": name}}
 
 
 class Stage:
@@ -54,7 +54,7 @@ class Stage:
             def now(cls, tz=None):
                 return stage.now or datetime.now(UTC)
 
-        def held(*arguments):
+        def check_after_go(*arguments):
             stage.go.wait()
             check_services(*arguments)
 
@@ -63,7 +63,7 @@ class Stage:
         monkeypatch.setattr(gateways, "Prober", Prober)
         monkeypatch.setattr(gateways, "ports_now", list)
         monkeypatch.setattr(manager, "datetime", Clock)
-        monkeypatch.setattr(run.Run, "_check_services", held)
+        monkeypatch.setattr(run.Run, "_check_services", check_after_go)
         for name in (
             "PROBE_LEAD_S",
             "POLL_INTERVAL_S",
@@ -81,14 +81,14 @@ class Stage:
     def service(self, name: str):
         return self.world.gateways[name].service
 
-    def tend(self, name: str) -> str:
+    def run_job(self, name: str) -> str:
         return self.world.gateways[name].jobs()["rehearsal"][1]()
 
     def begin_and_hold(self) -> dict:
         self.go.clear()
         sheet = self.service("A").rehearsal_begin()
         assert within(2, lambda: self.service("A").rehearsal_sheet()["step"] == "services")
-        self.tend("A")
+        self.run_job("A")
         return sheet
 
     def finish(self) -> None:

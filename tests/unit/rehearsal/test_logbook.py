@@ -15,10 +15,10 @@ WINDOW = Window("tuesday", "04:00", "UTC", True, "anna", "2026-01-01T00:00:00+00
 
 
 def test_two_copies_merge_alike_in_either_order():
-    one = Book("c", WINDOW, 5, ("2026-05-26T04:00:00+00:00",), 0, (sheet(2, result="running", revision=2), sheet(1)))
+    first = Book("c", WINDOW, 5, ("2026-05-26T04:00:00+00:00",), 0, (sheet(2, result="running", revision=2), sheet(1)))
     other = Book("c", None, 5, ("2026-06-02T04:00:00+00:00",), 1, (sheet(3), sheet(2)))
-    merged = one.merged(other)
-    assert merged == other.merged(one)
+    merged = first.merged(other)
+    assert merged == other.merged(first)
     assert merged.window is None
     assert len(merged.used) == 2
     assert merged.dismissed == 1
@@ -27,10 +27,10 @@ def test_two_copies_merge_alike_in_either_order():
 
 def test_only_the_newest_sheets_are_kept():
     book = Book("c", sheets=tuple(map(sheet, range(MAX_SHEETS, 0, -1)))).merged(Book("c", sheets=(sheet(99),)))
-    assert [kept.number for kept in book.sheets] == [99, *range(MAX_SHEETS, 1, -1)]
+    assert [sheets.number for sheets in book.sheets] == [99, *range(MAX_SHEETS, 1, -1)]
 
 
-def test_a_failure_alarms_until_one_passes_or_it_is_dismissed():
+def test_a_failure_is_an_alarm_until_a_rehearsal_passes_or_it_is_dismissed():
     failed = sheet(1, result="failed")
     assert Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).alarming() == failed
     assert Book("c", sheets=(sheet(2), failed)).alarming() is None
@@ -38,12 +38,12 @@ def test_a_failure_alarms_until_one_passes_or_it_is_dismissed():
     assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).alarming().number == 2
 
 
-def test_it_survives_a_restart_with_the_keys_of_its_sentences_but_not_a_new_cluster(tmp_path):
+def test_the_logbook_survives_a_restart_but_not_a_new_cluster(tmp_path):
     book = Book("c", WINDOW, 1, sheets=(sheet(cause=Sentence("%(name)s is gone.", name="B")),))
     Logbook(tmp_path / "book", lambda: "c").add(book)
-    found = Logbook(tmp_path / "book", lambda: "c").book
-    assert found == book
-    assert found.sheets[0].cause.key == "%(name)s is gone."
+    reloaded = Logbook(tmp_path / "book", lambda: "c").book
+    assert reloaded == book
+    assert reloaded.sheets[0].cause.key == "%(name)s is gone."
     assert Logbook(tmp_path / "book", lambda: "another").book == Book("another")
 
 
@@ -55,7 +55,7 @@ def test_a_damaged_file_counts_as_empty(tmp_path, content):
     assert Logbook(tmp_path / "book", lambda: "c").book == Book("c")
 
 
-def test_without_a_disk_a_decision_is_refused_and_a_result_stays_in_memory(tmp_path):
+def test_a_write_error_refuses_a_durable_change_and_keeps_others_in_memory(tmp_path):
     logbook = Logbook(tmp_path / "gone" / "book", lambda: "c")
     with pytest.raises(RequestRefused, match="cannot be written"):
         logbook.add(Book("c", WINDOW, 1), durable=True)

@@ -25,10 +25,10 @@ pytestmark = pytest.mark.slow
 OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
 
 
-@pytest.mark.parametrize("asked", "AB")
-def test_it_fails_over_and_back_and_both_gateways_keep_the_sheet(stage, world, asked):
+@pytest.mark.parametrize("begun_on", "AB")
+def test_a_rehearsal_fails_over_and_back_and_both_gateways_keep_the_sheet(stage, world, begun_on):
     with user.acting("anna"):
-        sheet = stage.rehearse(asked)
+        sheet = stage.rehearse(begun_on)
     assert (sheet["result"], sheet["by"], sheet["active"], stage.active()) == ("passed", "anna", "A", "A")
     assert [move["to"] for move in sheet["moves"]] == ["B", "A"]
     assert sheet["longest_outage"]["address"] == "10.0.0.100"
@@ -42,7 +42,7 @@ def test_without_failback_the_other_gateway_stays_active(stage):
 
 
 @pytest.mark.parametrize(
-    ("why", "later_s", "shown"),
+    ("why", "later_s", "expected"),
     [
         ("an operator requested a failover", 0, "a rehearsal tested the failover"),
         ("an operator requested a failover", 3600, "an operator requested a failover"),
@@ -50,17 +50,17 @@ def test_without_failback_the_other_gateway_stays_active(stage):
     ],
     ids=["its own move", "a later request", "a fault"],
 )
-def test_the_status_names_a_rehearsal_as_the_reason_of_its_move(stage, world, monkeypatch, why, later_s, shown):
+def test_the_status_names_a_rehearsal_as_the_reason_of_its_move(stage, world, monkeypatch, why, later_s, expected):
     stage.begin_and_hold()
     moved_at = boot_time_s() + later_s
     stage.finish()
     for gateway in (world.a, world.b):
-        seen = gateway.heartbeat.snapshot()
-        seen["node"] |= {"why": why, "since_s": 7200}
+        snapshot = gateway.heartbeat.snapshot()
+        snapshot["node"] |= {"why": why, "since_s": 7200}
         with monkeypatch.context() as patch:
-            patch.setattr(gateway.heartbeat, "snapshot", lambda seen=seen: seen)
+            patch.setattr(gateway.heartbeat, "snapshot", lambda snapshot=snapshot: snapshot)
             patch.setattr(manager, "boot_time_s", lambda: moved_at + 7200)
-            assert gateway.service.status()["node"]["why"] == shown
+            assert gateway.service.status()["node"]["why"] == expected
 
 
 def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage):
@@ -72,7 +72,7 @@ def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage)
 
 @pytest.mark.parametrize("name", ["B", pytest.param("A", marks=pytest.mark.thorough)])
 @pytest.mark.parametrize(
-    ("status", "words"),
+    ("status", "expected"),
     [
         ({"readiness": {"ready": False, "reasons": ["B is ill."]}}, "would not work now. B is ill."),
         ({"renewal": {"kind": "firmware"}}, "an upgrade is under way"),
@@ -81,26 +81,26 @@ def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage)
         ({"cluster": {"pending": True}}, "different settings"),
     ],
 )
-def test_an_obstacle_on_either_gateway_refuses_it(stage, name, status, words):
+def test_an_obstacle_on_either_gateway_refuses_the_rehearsal(stage, name, status, expected):
     stage.change_status(name, **status)
-    with pytest.raises(ChecksFailed, match=words):
+    with pytest.raises(ChecksFailed, match=expected):
         stage.service("A").rehearsal_begin()
     assert stage.active() == "A"
     assert stage.manager("A")._logbook.book.sheets == ()
 
 
-def test_a_second_one_is_refused_on_both_gateways(stage):
+def test_a_second_rehearsal_is_refused_on_both_gateways(stage):
     stage.begin_and_hold()
     for name in "AB":
         with pytest.raises(ChecksFailed, match="Another rehearsal"):
             stage.service(name).rehearsal_begin()
 
 
-def test_an_older_or_dead_gateway_refuses_it(stage, world):
+def test_an_older_or_dead_peer_refuses_the_rehearsal(stage, world):
     del world.b.agent.rpc.handlers._declarations["rehearsals"]
     with pytest.raises(ChecksFailed, match="version cannot rehearse"):
         world.a.service.rehearsal_begin()
-    assert [found["key"] for found in world.a.service.rehearsal()["obstacles"]] == ["version"]
+    assert [finding["key"] for finding in world.a.service.rehearsal()["obstacles"]] == ["version"]
     world.cut = True
     with pytest.raises(ChecksFailed, match="did not answer"):
         world.a.service.rehearsal_begin()
@@ -149,7 +149,7 @@ def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state
         ({"equal": False, "differing": [["7"]]}, False),
     ],
 )
-def test_the_data_has_to_be_equal(stage, table, equal):
+def test_a_rehearsal_passes_only_if_the_data_is_equal(stage, table, equal):
     table = {"table": "voucher", "rows": 9, "equal": True, "differing": [], "unsettled": 0, "incomplete": False} | table
     stage.manager("A")._comparer = SimpleNamespace(
         shared=True,
@@ -162,7 +162,7 @@ def test_the_data_has_to_be_equal(stage, table, equal):
     assert stage.active() == "A"
 
 
-def test_it_can_be_stopped_from_the_other_gateway(stage):
+def test_a_rehearsal_can_be_stopped_from_the_other_gateway(stage):
     stage.begin_and_hold()
     stage.service("B").rehearsal_stop()
     assert stage.ended("B")["result"] == "stopped"
@@ -172,7 +172,7 @@ def test_it_can_be_stopped_from_the_other_gateway(stage):
         stage.service("B").rehearsal_stop()
 
 
-def test_the_way_back_cannot_be_stopped(stage, monkeypatch):
+def test_the_failback_after_a_failure_cannot_be_stopped(stage, monkeypatch):
     peer = stage.manager("B")._local
     hand_over = peer.hand_over
 
@@ -195,7 +195,7 @@ def test_a_gateway_that_leaves_meanwhile_keeps_no_alarm(stage):
     assert not stage.alarms("A")
 
 
-def test_it_fails_if_the_other_gateway_dies(stage, world):
+def test_a_rehearsal_fails_if_the_other_gateway_dies(stage, world):
     stage.begin_and_hold()
     world.cut = True
     world.a.heartbeat.role = "active"
@@ -204,35 +204,35 @@ def test_it_fails_if_the_other_gateway_dies(stage, world):
     assert "did not answer" in sheet["cause"]
     world.cut = False
     world.restart("B")
-    stage.tend("B")
+    stage.run_job("B")
     assert stage.service("B").rehearsal_sheet() == sheet
 
 
-def test_it_fails_if_the_role_moves_for_another_reason(stage):
+def test_a_rehearsal_fails_if_the_role_moves_for_another_reason(stage):
     stage.begin_and_hold()
     stage.service("B").failover()
     assert stage.ended()["cause"] == "B lost the active role during the rehearsal."
     assert stage.active() == "A"
 
 
-def test_a_restarted_conductor_ends_it_and_leaves_the_role_alone(stage, world, monkeypatch):
+def test_a_restarted_conductor_fails_the_rehearsal_and_keeps_the_roles(stage, world, monkeypatch):
     monkeypatch.setattr(world.a.agent.get(RehearsalManager), "_conduct", lambda run: None)
     world.a.service.rehearsal_begin()
     world.a.service.failover()
     world.restart("A")
-    stage.tend("A")
+    stage.run_job("A")
     assert stage.service("B").rehearsal_sheet()["cause"] == "The agent of A was restarted during the rehearsal."
     assert stage.active() == "B"
 
 
-def test_the_other_gateway_ends_it_if_the_conductor_stays_away(stage, world, monkeypatch):
+def test_the_peer_fails_the_rehearsal_if_the_conductor_stays_unreachable(stage, world, monkeypatch):
     stage.begin_and_hold()
     world.cut = True
     monkeypatch.setattr(manager, "CONDUCTOR_TIMEOUT_S", 1e6)
-    assert stage.tend("B") == "a rehearsal is under way"
+    assert stage.run_job("B") == "a rehearsal is under way"
     assert not stage.alarms("B")
     monkeypatch.setattr(manager, "CONDUCTOR_TIMEOUT_S", 0.0)
-    stage.tend("B")
+    stage.run_job("B")
     assert stage.alarms("B") == ["Rehearsal 1 failed. A stopped answering during the rehearsal."]
 
 
@@ -261,42 +261,42 @@ def weekly(stage):
     return stage
 
 
-def count(stage) -> int:
+def count_sheets_after_jobs(stage) -> int:
     for name in "AB":
-        stage.tend(name)
+        stage.run_job(name)
         stage.finish()
     return len(stage.service("A").rehearsal()["sheets"])
 
 
 def test_a_window_is_used_once_across_failovers_restarts_and_clock_steps(weekly, world):
     weekly.now = OPEN.replace(hour=3)
-    assert count(weekly) == 0
+    assert count_sheets_after_jobs(weekly) == 0
     weekly.now = OPEN
-    assert count(weekly) == 1
+    assert count_sheets_after_jobs(weekly) == 1
     assert weekly.active() == "B"
     assert {key: weekly.ended()[key] for key in ("weekly", "by")} == {"weekly": True, "by": "anna"}
     world.restart("B").heartbeat.role = "active"
-    assert count(weekly) == 1
+    assert count_sheets_after_jobs(weekly) == 1
     weekly.now = OPEN.replace(month=6, day=2)
-    assert count(weekly) == 2
+    assert count_sheets_after_jobs(weekly) == 2
     weekly.now = OPEN
-    assert count(weekly) == 2
+    assert count_sheets_after_jobs(weekly) == 2
 
 
 def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
     weekly.change_status("A", readiness={"ready": False, "reasons": []})
-    assert count(weekly) == 0
+    assert count_sheets_after_jobs(weekly) == 0
     weekly.now = OPEN.replace(minute=56)
-    assert count(weekly) == count(weekly) == 1
+    assert count_sheets_after_jobs(weekly) == count_sheets_after_jobs(weekly) == 1
     assert "did not begin" in weekly.alarms("B")[0]
     assert weekly.active() == "A"
 
 
-def test_a_window_does_not_open_by_one_gateways_wrong_clock(weekly, monkeypatch):
+def test_a_window_does_not_open_if_the_clocks_differ(weekly, monkeypatch):
     other = weekly.manager("B")
     message = other._build_message
     monkeypatch.setattr(other, "_build_message", lambda book: {**message(book), "wall_s": 0})
-    assert "clocks differ" in weekly.tend("A")
+    assert "clocks differ" in weekly.run_job("A")
     assert weekly.active() == "A"
 
 
@@ -304,14 +304,14 @@ def test_a_withdrawal_that_the_active_gateway_missed_still_holds(weekly, world):
     world.cut = True
     assert not weekly.service("B").rehearsal_disallow()["delivered"]
     world.cut = False
-    assert count(weekly) == 0
+    assert count_sheets_after_jobs(weekly) == 0
     assert weekly.service("A").rehearsal()["window"] is None
 
 
 @pytest.mark.parametrize(("preferred", "left_s", "ends_on"), [("A", None, "A"), ("B", 300, "B"), ("B", None, "A")])
 def test_a_weekly_rehearsal_does_not_defeat_the_preference(weekly, world, preferred, left_s, ends_on):
     weekly.change_status("A", preference={"node": world.gateways[preferred].store.node_id, "left_s": left_s})
-    assert count(weekly) == 1
+    assert count_sheets_after_jobs(weekly) == 1
     assert weekly.active() == ends_on
 
 
@@ -321,16 +321,16 @@ def test_a_gateway_that_joins_with_an_empty_disk_gets_window_and_sheets(weekly, 
     world.b.service.leave()
     Path(world.b.config.state_dir, "rehearsals.json").unlink()
     world.restart("B").service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
-    weekly.tend("B")
-    found = weekly.service("B").rehearsal()
-    assert found["window"]["by"] == "anna"
-    assert len(found["sheets"]) == MAX_SHEETS
+    weekly.run_job("B")
+    overview = weekly.service("B").rehearsal()
+    assert overview["window"]["by"] == "anna"
+    assert len(overview["sheets"]) == MAX_SHEETS
 
 
 def test_an_idle_agent_wakes_once_a_minute_and_sends_nothing(weekly, world):
     weekly.now = OPEN.replace(day=27)
-    count(weekly)
+    count_sheets_after_jobs(weekly)
     posted = len(world.posted)
-    count(weekly)
+    count_sheets_after_jobs(weekly)
     assert len(world.posted) == posted
     assert world.a.jobs()["rehearsal"][0]() == 60

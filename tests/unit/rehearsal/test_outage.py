@@ -27,47 +27,47 @@ BEFORE = recorded(lambda ms: ms <= 1000, clock_s=500)
 @pytest.mark.parametrize("ahead_s", [0, 0.004, -499.5, 86400 * 400])
 def test_the_outage_does_not_depend_on_the_clocks(ahead_s):
     after = recorded(lambda ms: ms >= 1030, clock_s=500 + ahead_s)
-    found = compute_outage(BEFORE, after, ahead_s, error_s=0.0005)
-    assert (found.ms, found.resolution_ms, found.method, found.ended) == (30, 4.5, "ping", True)
+    outage = compute_outage(BEFORE, after, ahead_s, error_s=0.0005)
+    assert (outage.ms, outage.resolution_ms, outage.method, outage.ended) == (30, 4.5, "ping", True)
 
 
-def test_a_later_and_longer_gap_is_the_outage_and_one_before_the_failover_is_not():
+def test_the_outage_is_the_longest_gap_after_the_failover():
     before = recorded(lambda ms: ms <= 100 or 600 <= ms <= 1000)
     after = recorded(lambda ms: 1030 <= ms <= 1200 or ms >= 1400)
     assert compute_outage(before, after, 0, 0).ms == 200
 
 
-def test_a_prober_that_stood_still_shows_in_the_resolution():
+def test_a_stalled_prober_widens_the_resolution():
     after = recorded(lambda ms: ms >= 1030, clock_s=500, stalled=range(1020, 1100))
-    found = compute_outage(BEFORE, after, 0, 0)
-    assert found.ms == 100
-    assert found.ms - found.resolution_ms <= 30
+    outage = compute_outage(BEFORE, after, 0, 0)
+    assert outage.ms == 100
+    assert outage.ms - outage.resolution_ms <= 30
 
 
 @pytest.mark.parametrize("answered", [lambda ms: False, lambda ms: 1030 <= ms <= 1100], ids=["never", "briefly"])
 def test_an_address_that_stays_silent_has_an_outage_without_an_end(answered):
-    found = compute_outage(BEFORE, recorded(answered, clock_s=500), 0, 0)
-    assert not found.ended
-    assert found.ms > 1800
+    outage = compute_outage(BEFORE, recorded(answered, clock_s=500), 0, 0)
+    assert not outage.ended
+    assert outage.ms > 1800
 
 
 def test_records_that_overlap_by_an_error_of_the_clocks_make_no_negative_outage():
     assert compute_outage(BEFORE, recorded(lambda ms: ms >= 1002, clock_s=500), 0.005, 0.005).ms == 0
 
 
-def test_what_one_gateway_cannot_ask_is_not_measured():
+def test_an_address_that_one_gateway_cannot_probe_is_not_measured():
     assert compute_outage(BEFORE, ProbeRecord("10.0.0.100", "lan0"), 0, 0) == Outage("10.0.0.100", "lan0")
     assert compute_outage(recorded(lambda ms: False), BEFORE, 0, 0).ms is None
 
 
-def test_arp_on_either_side_states_its_coarse_resolution():
+def test_an_arp_probe_on_either_gateway_gives_a_coarse_resolution():
     before = recorded(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
-    found = compute_outage(before, recorded(lambda ms: ms >= 1100), 0, 0)
-    assert (found.method, found.ms) == ("neighbour", 100)
-    assert found.resolution_ms >= 100
+    outage = compute_outage(before, recorded(lambda ms: ms >= 1100), 0, 0)
+    assert (outage.method, outage.ms) == ("neighbour", 100)
+    assert outage.resolution_ms >= 100
 
 
-def test_a_coarse_figure_is_the_longest_only_if_it_is_certainly_longer():
+def test_a_coarse_outage_is_the_longest_only_if_it_is_certainly_longer():
     pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
     for ms, longest in ((90, 18), (900, 900)):
         move = Failover("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))

@@ -1,4 +1,4 @@
-"""What both agents see, tell and remember of certificates and of a renewal, over a wire that can be cut."""
+"""Certificates and renewals between two whole agents, over a link that can be cut."""
 
 from __future__ import annotations
 
@@ -32,39 +32,39 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     with in_memory() as root:
         world = World(root)
         for number, gateway in enumerate((world.a, world.b), 1):
-            shows(gateway, certificate(number))
-            hears(gateway.heartbeat)
+            serve_certificate(gateway, certificate(number))
+            let_hear_peer(gateway.heartbeat)
         world.form()
         yield world
         world.close()
 
 
-def hears(heartbeat: FakeHeartbeat) -> None:
+def let_hear_peer(heartbeat: FakeHeartbeat) -> None:
     """Let a gateway know the other one's role, as by its heartbeats."""
     snapshot = heartbeat.snapshot
 
     def with_role() -> dict[str, Any]:
-        found = snapshot()
-        if found["peer"] is not None and heartbeat.other is not None:
-            found["peer"]["role"] = heartbeat.other.role
-        return found
+        current = snapshot()
+        if current["peer"] is not None and heartbeat.other is not None:
+            current["peer"]["role"] = heartbeat.other.role
+        return current
 
     heartbeat.snapshot = with_role  # type: ignore[method-assign]
 
 
-def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> None:
+def serve_certificate(gateway: Gateway, served: Certificate | None, boot: str = "first") -> None:
     """Let a gateway's HTTPS port show a certificate, or nothing, after a boot of that name."""
 
-    def see(_where: str) -> Certificate:
-        if seen is None:
+    def fetch(_where: str) -> Certificate:
+        if served is None:
             raise RequestRefused("nothing answers on 127.0.0.1:443")
-        return seen
+        return served
 
     object.__setattr__(gateway.config, "https", "127.0.0.1:443")
-    side = gateway.agent.get(RenewalManager)
-    side._fetch = see
-    side._boot_id = boot
-    side._certificate = None
+    manager = gateway.agent.get(RenewalManager)
+    manager._fetch = fetch
+    manager._boot_id = boot
+    manager._certificate = None
 
 
 def renewal_of(gateway: Gateway) -> Any:
@@ -75,27 +75,27 @@ def run_job(gateway: Gateway) -> str:
     return str(gateway.jobs()["certificates"][1]())
 
 
-def keys(gateway: Gateway) -> dict[str, tuple[str, str]]:
+def alarms_of(gateway: Gateway) -> dict[str, tuple[str, str]]:
     return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
 
 
-def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
+def test_a_certificate_renewal_runs_from_begin_to_end(world: World) -> None:
     a = world.a.service
     b = world.b.service
-    told = b.renewal_begin("certificate")  # begun on the passive one, for a change
-    assert told["first"] == "B"
-    assert told["by"] == "B"
+    status = b.renewal_begin("certificate")  # begun on the passive one, for a change
+    assert status["first"] == "B"
+    assert status["by"] == "B"
     assert renewal_of(world.a) == renewal_of(world.b) is not None
-    assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"]
-    assert not told["may_fail_over"]
-    shows(world.b, certificate(7), boot="second")
+    assert [step["state"] for step in status["steps"]][:3] == ["now", "now", "next"]
+    assert not status["may_fail_over"]
+    serve_certificate(world.b, certificate(7), boot="second")
     assert run_job(world.b).startswith("sees 0000")
     assert a.renewal()["may_fail_over"], "the other gateway has told it by itself"
     assert a.failover()["to"] == "B"
-    shows(world.a, certificate(8), boot="second")
-    told = a.renewal_look()
-    assert told["finished"]
-    assert {one["certificate"]["fingerprint"] for one in told["gateways"]} == {
+    serve_certificate(world.a, certificate(8), boot="second")
+    status = a.renewal_look()
+    assert status["finished"]
+    assert {gateway_status["certificate"]["fingerprint"] for gateway_status in status["gateways"]} == {
         f"{7:064x}",
         f"{8:064x}",
     }
@@ -105,10 +105,10 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
         assert {"renewal_begun", "renewal_ended"} <= set(gateway.event_kinds())
 
 
-@pytest.mark.parametrize("seen", [None, certificate(7, days=-1)])
-def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, seen: Certificate | None) -> None:
+@pytest.mark.parametrize("served", [None, certificate(7, days=-1)])
+def test_failover_to_a_gateway_without_a_valid_certificate_is_refused(world: World, served: Certificate | None) -> None:
     world.a.service.renewal_begin("certificate")
-    shows(world.b, seen, boot="second")
+    serve_certificate(world.b, served, boot="second")
     for gateway in (world.a, world.b):
         with pytest.raises(RequestRefused, match="certificate") as refused:
             gateway.service.failover()
@@ -121,30 +121,30 @@ def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, see
     assert world.a.service.failover()["to"] == "B", "without a renewal it is the operator's business"
 
 
-def test_what_cannot_be_found_out_counts_as_unfit(world: World) -> None:
+def test_failover_is_refused_while_the_peers_certificate_is_unknown(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     with pytest.raises(RequestRefused, match="status is unknown"):
         world.a.service.failover()
 
 
-def test_the_other_gateway_is_looked_at_right_before_the_fail_over(world: World) -> None:
+def test_the_peers_certificate_is_read_again_before_the_failover(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    shows(world.b, certificate(7), boot="second")
+    serve_certificate(world.b, certificate(7), boot="second")
     assert world.a.service.renewal_look()["may_fail_over"]
-    shows(world.b, None, boot="second")  # its web server has died a moment ago
+    serve_certificate(world.b, None, boot="second")  # its web server has died a moment ago
     assert world.a.service.renewal()["may_fail_over"]
     with pytest.raises(RequestRefused, match="serves no certificate"):
         world.a.service.failover()
 
 
-def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> None:
+def test_a_renewal_survives_restarts_and_an_unreachable_peer(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     begun = renewal_of(world.a)
     world.cut = True
     world.restart("A")
     assert renewal_of(world.a) == begun
-    shows(world.a, certificate(1))
+    serve_certificate(world.a, certificate(1))
     world.a.service.renewal_end()
     assert renewal_of(world.b) == begun, "it could not be told"
     world.cut = False
@@ -156,7 +156,7 @@ def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> 
     assert renewal_of(world.a).number == begun.number + 1
 
 
-def test_only_what_can_be_followed_is_begun(world: World) -> None:
+def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> None:
     object.__setattr__(world.b.config, "https", "")
     with pytest.raises(RequestRefused, match="not configured on B") as refused:
         world.a.service.renewal_begin("certificate")
@@ -173,7 +173,9 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
     assert renewal_of(world.a) is None
 
 
-def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_critical_table_alarm_blocks_the_failover_of_an_upgrade(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
     monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
@@ -184,9 +186,7 @@ def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_differing_scopes_do_not_block_an_upgrade(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other gateway gets it after the fail-over, and not before."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
     monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
@@ -194,19 +194,19 @@ def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_upgrade_checks_the_peers_current_protocol(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     a = world.a.service
     a.renewal_begin("firmware")
-    shows(world.b, None, boot="second")  # certificates are another matter
+    serve_certificate(world.b, None, boot="second")  # certificates are another matter
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
     monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
-    told = world.b.agent.get(RenewalManager).build_report()
+    report = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
-    world.a.agent.get(RenewalManager)._accept_report(told, None)
-    found = a.renewal()
-    assert not found["may_fail_over"]
-    assert found["checks"][0]["key"] == "renewal_protocol"
+    world.a.agent.get(RenewalManager)._accept_report(report, None)
+    status = a.renewal()
+    assert not status["may_fail_over"]
+    assert status["checks"][0]["key"] == "renewal_protocol"
     assert a.failover()["to"] == "B", "it is asked anew, and speaks what both understand"
 
 
@@ -218,54 +218,54 @@ def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
     assert renewal_of(world.b) is None
 
 
-def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
-    shows(world.a, certificate(1, days=20.5))
-    shows(world.b, certificate(2, days=2.5))
+def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> None:
+    serve_certificate(world.a, certificate(1, days=20.5))
+    serve_certificate(world.b, certificate(2, days=2.5))
     run_job(world.a)
     run_job(world.b)
-    assert keys(world.a) == {
+    assert alarms_of(world.a) == {
         "certificate": ("warning", "The certificate of A expires in 20 days."),
         "peer_certificate": ("critical", "The certificate of B expires in 2 days."),
     }
-    assert {key: severity for key, (severity, _) in keys(world.b).items()} == {
+    assert {key: severity for key, (severity, _) in alarms_of(world.b).items()} == {
         "certificate": "critical",
         "peer_certificate": "warning",
     }
-    shows(world.b, certificate(2, days=-3))
+    serve_certificate(world.b, certificate(2, days=-3))
     run_job(world.b)
-    assert keys(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
-    assert any(one["key"] == "certificate" for one in world.a.service.status()["alarms"])
+    assert alarms_of(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
+    assert any(alarm["key"] == "certificate" for alarm in world.a.service.status()["alarms"])
 
 
-def test_a_port_that_shows_nothing_is_an_alarm_once_it_lasts(world: World) -> None:
-    shows(world.a, None)
+def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
+    serve_certificate(world.a, None)
     run_job(world.a)
-    assert keys(world.a) == {}
+    assert alarms_of(world.a) == {}
     world.a.agent.get(RenewalManager)._missing_since -= 200
     run_job(world.a)
-    assert "nothing answers on 127.0.0.1:443" in keys(world.a)["certificate_unseen"][1]
-    shows(world.a, certificate(1))
+    assert "nothing answers on 127.0.0.1:443" in alarms_of(world.a)["certificate_unseen"][1]
+    serve_certificate(world.a, certificate(1))
     run_job(world.a)
-    assert keys(world.a) == {}
+    assert alarms_of(world.a) == {}
 
 
-def test_the_job_is_frequent_only_where_there_is_something_to_see(world: World) -> None:
+def test_the_job_runs_more_often_during_a_renewal_or_without_a_certificate(world: World) -> None:
     period: Any = world.a.jobs()["certificates"][0]
     run_job(world.a)
     assert period() == 3600
-    shows(world.a, None)
+    serve_certificate(world.a, None)
     assert period() == 15
     world.a.service.renewal_begin("firmware")
     assert period() == 5
 
 
 @pytest.mark.parametrize(
-    "told",
+    "arguments",
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],
 )
-def test_a_malformed_report_is_refused(world: World, told: dict[str, Any]) -> None:
+def test_a_malformed_report_is_refused(world: World, arguments: dict[str, Any]) -> None:
     with pytest.raises(RequestRefused, match="argument facts"):
-        world.b.agent.rpc.send(ExchangeReports(**told))
+        world.b.agent.rpc.send(ExchangeReports(**arguments))
     assert renewal_of(world.a) is None
 
 

@@ -1,4 +1,4 @@
-"""A certificate is read from the wire, by a process of its own; whatever answers there."""
+"""Reading a server's certificate, in this process and in the probe process."""
 
 from __future__ import annotations
 
@@ -40,11 +40,11 @@ def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, byt
     )
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    found = builder.sign(key, hashes.SHA256())
+    signed = builder.sign(key, hashes.SHA256())
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    return found, found.public_bytes(serialization.Encoding.PEM) + private
+    return signed, signed.public_bytes(serialization.Encoding.PEM) + private
 
 
 @contextlib.contextmanager
@@ -73,23 +73,23 @@ def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Itera
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
-    found, content = make(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
+    made, content = make(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
     path: Path = tmp_path_factory.mktemp("tls") / "server.pem"
     path.write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(path)
     with answering(context) as port:
-        yield found, port
+        yield made, port
 
 
-def test_it_is_read_as_it_is_shown_even_if_it_has_expired(served: tuple[x509.Certificate, int]) -> None:
+def test_an_expired_certificate_is_still_read(served: tuple[x509.Certificate, int]) -> None:
     made, port = served
-    for seen in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
-        assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
-        assert seen.names == ("wifi.example", "10.0.0.100")
-        assert seen.issuer == "CN=the common name"
-        assert seen.not_after - seen.not_before == 86400
-        assert seen.validity(START.timestamp() - 1) == "not_yet"
+    for fetched in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
+        assert fetched.fingerprint == made.fingerprint(hashes.SHA256()).hex()
+        assert fetched.names == ("wifi.example", "10.0.0.100")
+        assert fetched.issuer == "CN=the common name"
+        assert fetched.not_after - fetched.not_before == 86400
+        assert fetched.validity(START.timestamp() - 1) == "not_yet"
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
@@ -102,26 +102,26 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
     context.minimum_version = context.maximum_version = version
     context.load_cert_chain(tmp_path / "server.pem")
     with answering(context) as port:
-        seen = read_certificate("127.0.0.1", port)
+        fetched = read_certificate("127.0.0.1", port)
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
-            delivery.create_tls_context(seen.fingerprint).wrap_socket(plain)
-    assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
+            delivery.create_tls_context(fetched.fingerprint).wrap_socket(plain)
+    assert fetched.fingerprint == made.fingerprint(hashes.SHA256()).hex()
     assert "versions below 1.2" in delivery.failure(refused.value, "it", port).message
 
 
-def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
+def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
     with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="TLS handshake"):
         read_certificate("127.0.0.1", port)
 
 
-def test_without_alternative_names_it_is_for_its_common_name() -> None:
-    found, _ = make()
-    assert parse(found.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
+def test_the_common_name_is_used_without_alternative_names() -> None:
+    made, _ = make()
+    assert parse(made.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
     many, _ = make(*(x509.DNSName(f"{number}.example") for number in range(50)))
     assert len(parse(many.public_bytes(serialization.Encoding.DER)).names) == 20
 
 
-def test_what_shows_no_certificate_is_said() -> None:
+def test_a_port_without_a_certificate_is_reported() -> None:
     with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
         with pytest.raises(NotSeen, match="does not answer with TLS"):
             read_certificate("127.0.0.1", port)

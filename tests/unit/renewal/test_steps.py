@@ -1,6 +1,4 @@
-"""The guide through a renewal: whatever happens between two steps, it never sends anybody to the active gateway, nor
-lets the role move to one that is not fit.
-"""
+"""The steps of a renewal never require work on the active gateway, or a failover to an unfit one."""
 
 from __future__ import annotations
 
@@ -34,8 +32,8 @@ def certificate(number: int, start: int = NOW - 300 * DAY_S, end: int = NOW + 40
     return Certificate(f"{number:064x}", ("wifi.example",), "CN=CA", start, end)
 
 
-def facts(node: str, **changes: Any) -> GatewayReport:
-    whole: dict[str, Any] = {
+def make_report(node: str, **changes: Any) -> GatewayReport:
+    fields: dict[str, Any] = {
         "node_id": node,
         "name": NAMES[node],
         "boot": "1",
@@ -48,16 +46,16 @@ def facts(node: str, **changes: Any) -> GatewayReport:
         "protocol_least": 1,
         **changes,
     }
-    return GatewayReport(**whole)
+    return GatewayReport(**fields)
 
 
-def renewal(kind: Kind = "certificate") -> Renewal:
+def make_renewal(kind: Kind = "certificate") -> Renewal:
     return Renewal(
         1,
         kind,
         "2030-01-01T00:00:00+00:00",
         "gateway-a",
-        (Baseline.from_report(facts(B)), Baseline.from_report(facts(A))),
+        (Baseline.from_report(make_report(B)), Baseline.from_report(make_report(A))),
     )
 
 
@@ -69,9 +67,9 @@ _certificates = st.none() | st.builds(
 )
 
 
-def _any_facts(node: str) -> st.SearchStrategy[GatewayReport]:
+def _any_report(node: str) -> st.SearchStrategy[GatewayReport]:
     return st.builds(
-        lambda **changes: facts(node, **changes),
+        lambda **changes: make_report(node, **changes),
         boot=st.sampled_from("12"),
         certificate=_certificates,
         https=st.booleans(),
@@ -83,84 +81,85 @@ def _any_facts(node: str) -> st.SearchStrategy[GatewayReport]:
     )
 
 
-_pairs = st.fixed_dictionaries({}, optional={A: _any_facts(A), B: _any_facts(B)})
+_pairs = st.fixed_dictionaries({}, optional={A: _any_report(A), B: _any_report(B)})
 
 
 @given(st.sampled_from(KINDS), _pairs, st.sampled_from([A, B, None]))
-def test_whatever_the_facts_the_guide_is_sound(kind: Kind, pair: dict[str, GatewayReport], active: str | None) -> None:
-    found = compute_progress(renewal(kind), pair, active, NOW)
-    todo = [step for step in found.steps if step.state != "done"]
-    doing = [step for step in found.steps if step.state == "now"]
-    assert found.finished == (not todo) == (found.renewed == {A, B})
+def test_the_steps_are_consistent_for_any_reports(
+    kind: Kind, pair: dict[str, GatewayReport], active: str | None
+) -> None:
+    progress = compute_progress(make_renewal(kind), pair, active, NOW)
+    todo = [step for step in progress.steps if step.state != "done"]
+    doing = [step for step in progress.steps if step.state == "now"]
+    assert progress.finished == (not todo) == (progress.renewed == {A, B})
     assert doing or not todo, "there is always something to do next"
     assert len({(step.node_id, step.key == "failover") for step in doing}) <= 1, "one thing at a time"
     for step in doing:
         if active is not None:
             assert step.node_id != active, "nobody is sent to the gateway that serves"
         if step.key == "failover":
-            assert step.node_id in found.renewed
-    assert all(not step.note for step in found.steps if step.state != "now")
-    assert [step.key for step in found.steps if step.key == "failover"] == ["failover"]
+            assert step.node_id in progress.renewed
+    assert all(not step.note for step in progress.steps if step.state != "now")
+    assert [step.key for step in progress.steps if step.key == "failover"] == ["failover"]
 
 
 @given(_pairs, st.sampled_from([A, B]))
-def test_a_fail_over_is_forbidden_unless_a_valid_certificate_was_seen(
-    pair: dict[str, GatewayReport], target: str
-) -> None:
-    seen = pair[target].certificate if target in pair else None
-    valid = seen is not None and pair[target].https and seen.not_before <= NOW <= seen.not_after
-    other = facts(A if target == B else B)
-    found = list(check_failover("certificate", pair.get(target), other, renewal().before, NOW))
-    assert any(one.blocking for one in found) == (not valid)
+def test_failover_is_blocked_without_a_valid_certificate(pair: dict[str, GatewayReport], target: str) -> None:
+    served = pair[target].certificate if target in pair else None
+    valid = served is not None and pair[target].https and served.not_before <= NOW <= served.not_after
+    other = make_report(A if target == B else B)
+    findings = list(check_failover("certificate", pair.get(target), other, make_renewal().before, NOW))
+    assert any(finding.blocking for finding in findings) == (not valid)
 
 
-@given(_any_facts(A), _any_facts(B))
-def test_an_upgrade_is_forbidden_only_where_no_protocol_is_common(one: GatewayReport, other: GatewayReport) -> None:
-    common = range(max(one.protocol_least, other.protocol_least), min(one.protocol, other.protocol) + 1)
-    found = list(check_failover("firmware", one, other, renewal("firmware").before, NOW))
-    assert any(finding.blocking for finding in found) == (not common)
+@given(_any_report(A), _any_report(B))
+def test_an_upgrade_is_blocked_only_without_a_common_protocol(report: GatewayReport, other: GatewayReport) -> None:
+    common = range(max(report.protocol_least, other.protocol_least), min(report.protocol, other.protocol) + 1)
+    findings = list(check_failover("firmware", report, other, make_renewal("firmware").before, NOW))
+    assert any(finding.blocking for finding in findings) == (not common)
 
 
-def _renew(one: GatewayReport, kind: Kind) -> GatewayReport:
+def _renew(report: GatewayReport, kind: Kind) -> GatewayReport:
     fresh: dict[Kind, dict[str, Any]] = {
         "certificate": {"certificate": certificate(7)},
         "firmware": {"firmware": "5.3"},
         "extension": {"version": "0.2"},
     }
-    return replace(one, boot="2", **fresh[kind])
+    return replace(report, boot="2", **fresh[kind])
 
 
 @given(st.sampled_from(KINDS), st.lists(st.sampled_from(["work", "move", "restart a", "restart b"]), max_size=30))
-def test_who_does_what_is_due_arrives_whatever_comes_between(kind: Kind, happens: list[str]) -> None:
+def test_following_the_due_steps_always_finishes_the_renewal(kind: Kind, happens: list[str]) -> None:
     """The role may move by itself and gateways may restart, at any time."""
-    pair = {A: facts(A), B: facts(B)}
+    pair = {A: make_report(A), B: make_report(B)}
     active = A
-    for one in [*happens, *["work"] * 4]:
-        if one == "move":
+    for event in [*happens, *["work"] * 4]:
+        if event == "move":
             active = A if active == B else B
-        elif one.startswith("restart"):
-            node = A if one[-1] == "a" else B
+        elif event.startswith("restart"):
+            node = A if event[-1] == "a" else B
             pair[node] = replace(pair[node], boot="2")
         else:
             step = next(
-                (step for step in compute_progress(renewal(kind), pair, active, NOW).steps if step.state == "now"), None
+                (step for step in compute_progress(make_renewal(kind), pair, active, NOW).steps if step.state == "now"),
+                None,
             )
             if step is None:
                 continue
             if step.key == "failover":
                 assert not any(
-                    found.blocking
-                    for found in check_failover(kind, pair[step.node_id], pair[active], renewal().before, NOW)
+                    findings.blocking
+                    for findings in check_failover(kind, pair[step.node_id], pair[active], make_renewal().before, NOW)
                 )
                 active = step.node_id
             else:
                 pair[step.node_id] = _renew(pair[step.node_id], kind)
-    assert compute_progress(renewal(kind), pair, active, NOW).finished
+    assert compute_progress(make_renewal(kind), pair, active, NOW).finished
 
 
-def test_the_order_is_the_manuals() -> None:
-    found = compute_progress(renewal(), {A: facts(A), B: facts(B)}, A, NOW)
-    assert [(step.key, step.node_id) for step in found.steps] == [
+def test_the_steps_are_in_the_order_of_the_manual() -> None:
+    progress = compute_progress(make_renewal(), {A: make_report(A), B: make_report(B)}, A, NOW)
+    assert [(step.key, step.node_id) for step in progress.steps] == [
         ("install", B),
         ("reboot", B),
         ("seen", B),
@@ -171,9 +170,9 @@ def test_the_order_is_the_manuals() -> None:
     ]
 
 
-def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
-    pair = {A: facts(A), B: facts(B, certificate=certificate(7))}
-    assert [step.state for step in compute_progress(renewal(), pair, A, NOW).steps[:4]] == [
+def test_a_new_certificate_needs_a_reboot_to_count() -> None:
+    pair = {A: make_report(A), B: make_report(B, certificate=certificate(7))}
+    assert [step.state for step in compute_progress(make_renewal(), pair, A, NOW).steps[:4]] == [
         "done",
         "now",
         "next",
@@ -190,16 +189,18 @@ def test_a_new_certificate_without_a_reboot_is_not_through_yet() -> None:
         ({"certificate": certificate(7, start=NOW + 1)}, "not_yet"),
     ],
 )
-def test_what_stands_in_the_way_is_named(changes: dict[str, Any], note: str) -> None:
-    pair = {A: facts(A), B: facts(B, boot="2", **changes)}
-    assert {step.note for step in compute_progress(renewal(), pair, A, NOW).steps} == {"", note}
+def test_a_stalled_step_has_a_note_with_the_reason(changes: dict[str, Any], note: str) -> None:
+    pair = {A: make_report(A), B: make_report(B, boot="2", **changes)}
+    assert {step.note for step in compute_progress(make_renewal(), pair, A, NOW).steps} == {"", note}
 
 
-def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
+def test_lost_names_and_an_early_expiry_are_warnings() -> None:
     lost = replace(certificate(7, end=NOW + 3 * DAY_S), names=("other.example",))
-    found = list(check_failover("certificate", facts(B, certificate=lost), facts(A), renewal().before, NOW))
-    assert [one.key for one in found] == ["renewal_names", "renewal_soon"]
-    assert not any(one.blocking for one in found)
+    findings = list(
+        check_failover("certificate", make_report(B, certificate=lost), make_report(A), make_renewal().before, NOW)
+    )
+    assert [finding.key for finding in findings] == ["renewal_names", "renewal_soon"]
+    assert not any(finding.blocking for finding in findings)
 
 
 @pytest.mark.parametrize(
@@ -212,7 +213,7 @@ def test_names_that_are_lost_and_an_early_end_are_remarked() -> None:
         (-1, "critical"),
     ],
 )
-def test_how_bad_it_is_that_a_certificate_ends(left_s: int, severity: str | None) -> None:
+def test_the_severity_rises_as_the_expiry_nears(left_s: int, severity: str | None) -> None:
     assert certificate(1, end=NOW + left_s).severity(NOW) == severity
     assert certificate(1, start=NOW + 1).severity(NOW) == "critical"
 
@@ -229,10 +230,10 @@ def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) ->
 # -- what is told ---------------------------------------------------------------------------------------------
 
 
-@given(_any_facts(A), st.sampled_from(KINDS))
-def test_facts_and_guides_survive_the_wire(one: GatewayReport, kind: Kind) -> None:
-    assert read(GatewayReport, write(one)) == one
-    begun = replace(renewal(kind), before=(Baseline.from_report(one), Baseline.from_report(facts(B))))
+@given(_any_report(A), st.sampled_from(KINDS))
+def test_reports_and_renewals_round_trip_through_json(report: GatewayReport, kind: Kind) -> None:
+    assert read(GatewayReport, write(report)) == report
+    begun = replace(make_renewal(kind), before=(Baseline.from_report(report), Baseline.from_report(make_report(B))))
     assert Renewal.from_dict(write(begun)) == begun
     assert Renewal.from_dict(write(begun.ended("later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
@@ -247,22 +248,25 @@ _json = st.recursive(
 
 
 @given(st.data())
-def test_anything_else_is_refused(data: st.DataObject) -> None:
-    for parse, whole in ((partial(read, GatewayReport), write(facts(A))), (Renewal.from_dict, write(renewal()))):
-        key = data.draw(st.sampled_from(sorted(whole)))
-        mangled = {**whole, key: data.draw(_json)}
+def test_malformed_reports_and_renewals_are_refused(data: st.DataObject) -> None:
+    for parse, valid in (
+        (partial(read, GatewayReport), write(make_report(A))),
+        (Renewal.from_dict, write(make_renewal())),
+    ):
+        key = data.draw(st.sampled_from(sorted(valid)))
+        mangled = {**valid, key: data.draw(_json)}
         try:
-            found: Any = parse(mangled)
+            parsed: Any = parse(mangled)
         except ValueError:
             continue
-        assert read(write(found)) == found  # what is taken is of our own form
+        assert parse(write(parsed)) == parsed
     for nonsense in (None, [], "x", 7, {}, {"certificate": 7}, {"before": [1, 2]}):
-        for read in (GatewayReport.from_dict, Renewal.from_dict):
+        for parse in (partial(read, GatewayReport), Renewal.from_dict):
             with pytest.raises(ValueError):
-                read(nonsense)
+                parse(nonsense)
 
 
-def test_two_guides_that_were_begun_at_once_are_told_apart_alike() -> None:
-    one = renewal()
-    other = replace(renewal(), by="gateway-b")
-    assert one.is_newer_than(other) != other.is_newer_than(one)
+def test_simultaneous_renewals_are_ordered_alike_on_both_gateways() -> None:
+    first = make_renewal()
+    other = replace(make_renewal(), by="gateway-b")
+    assert first.is_newer_than(other) != other.is_newer_than(first)
