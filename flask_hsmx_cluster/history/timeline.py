@@ -52,10 +52,12 @@ _OUTAGE_PATTERNS = (
     ("announced", re.compile(r"(\d{1,12}) ms")),
     ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
 )
-#: How long after each of its events a rehearsal may still move the role, s. A stopped one still fails back.
+#: How long a stopped rehearsal tries to fail back, s.
+MAX_REHEARSAL_FAILBACK_S = 60.0
+#: How long after each of its events a rehearsal may still move the role, s.
 _REHEARSAL_TAIL_S = {
     "rehearsal_begun": MAX_INCIDENT_S,
-    "rehearsal_stopped": 60.0,
+    "rehearsal_stopped": MAX_REHEARSAL_FAILBACK_S,
     "rehearsal_failed": MAX_HANDOVER_S,
     "rehearsal_passed": 0.0,
 }

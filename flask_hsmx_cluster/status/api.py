@@ -8,7 +8,6 @@ from ..core.health.topics import Topic
 from ..core.rpc.request import WebRequest
 from ..sentence import Sentence
 from ..values import named
-from . import pending_topics as pending_topics
 
 
 class GuaranteeJson(TypedDict):

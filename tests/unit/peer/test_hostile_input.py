@@ -106,7 +106,7 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
 
     class Window(HeardWindow):
         def start(self, duration_s: float = 0) -> None:
-            nonlocal most
+            nonlocal max_running
             running.append("window")
             max_running = max(max_running, len(running))
 

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.rehearsal.sheet import Comparison, Failover, Outage, ServiceResult, Sheet
 from flask_hsmx_cluster.values import Json
+
+if TYPE_CHECKING:
+    from flask_hsmx_cluster.rehearsal.sheet import Sheet
 
 
 def sheet(number: int = 1, **changes: Any) -> Sheet:
     """Return the sheet of a rehearsal that has passed."""
+    # Imported late, so that the fake agent also works without this feature.
+    from flask_hsmx_cluster.rehearsal.sheet import Comparison, Failover, Outage, ServiceResult, Sheet
+
     moves = tuple(
         Failover(to, 9.0, (Outage("10.0.0.100", "lan0", "ping", ms, 4.2),))
         for to, ms in (("gateway-b", 18.4), ("gateway-a", 15.1))

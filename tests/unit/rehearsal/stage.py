@@ -76,7 +76,7 @@ class Stage:
             monkeypatch.setattr(run, name, 0.01)
 
     def active(self) -> str:
-        return next((name for name, one in self.world.gateways.items() if one.heartbeat.role == "active"), "")
+        return next((name for name, gateway in self.world.gateways.items() if gateway.heartbeat.role == "active"), "")
 
     def service(self, name: str):
         return self.world.gateways[name].service
