@@ -180,6 +180,8 @@ class Creator(Manager):
             answer = {"ok": True, "result": write(self._handlers.dispatch(request)) or {}}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
+        except ValueError as error:  # well-formed facts may still be inconsistent
+            answer = {"ok": False, "error": _refuse_invalid(error).as_dict()}
         except Exception:
             log.exception("A pairing step failed")
             refusal = RequestRefused(
@@ -203,7 +205,7 @@ class Creator(Manager):
         facts = request.facts
         joiner_id = request.sender
         if facts.node_id != joiner_id:
-            raise _refuse_invalid(ValueError("node id"))
+            raise ValueError("the node id is not the sender's")
         revision_state = self._cluster.require_revision_state()
         own = describe_self(self._cluster, self._heartbeat, self._config)
         if self._has_another_peer(revision_state, joiner_id):

@@ -285,7 +285,7 @@ def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> 
         ids = range(count * 10, count * 10 + 10)
         events = [(0.0, {"id": at, "kind": "k", "severity": "info", "text": Sentence("%(n)s", n=at)}) for at in ids]
         file.add(node, events, [Sample(at, at, "active", "", None, 0) for at in ids])
-    assert [(head.node, head.id) for head in file.revision_state()] == [
+    assert [(head.node, head.id) for head in file.headers()] == [
         ("a", 48),
         ("a", 49),
         ("c", 38),
@@ -324,5 +324,5 @@ def test_row_values_in_events_of_an_older_version_are_removed(tmp_path: Path) ->
     text = "refused: Failing row contains (1, hunter2)."
     history = Archive(tmp_path / "history.sqlite")
     history.add("a", [(NOON, {"id": 1, "kind": "reapplied", "severity": "info", "text": text, "evidence": [text]})])
-    [event] = history.bodies(history.revision_state()).values()
+    [event] = history.bodies(history.headers()).values()
     assert [event["text"], *event["evidence"]] == ["refused: Failing row contains [redacted]"] * 2
