@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 LEVEL = "HSMX_AGENT_LOG_LEVEL"
 READABLE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 #: Repeats of an unexpected error are counted instead of logged for this long.
-ERROR_AGAIN_S = 3600.0
+ERROR_REPEAT_INTERVAL_S = 3600.0
 #: Distinct causes logged per :class:`Trouble`. Further ones are only counted.
 MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
@@ -47,13 +47,13 @@ def set_up(level: str | None = None) -> None:
     :param level: the minimum level; defaults to the agent's, or ``INFO``.
     """
     handler = logging.StreamHandler()
-    handler.setFormatter(ForJournal() if to_journal() else logging.Formatter(READABLE))
-    handler.addFilter(ErrorsOnce())
+    handler.setFormatter(JournalFormatter() if to_journal() else logging.Formatter(READABLE))
+    handler.addFilter(RepeatedErrorFilter())
     logging.basicConfig(level=level or os.environ.get(LEVEL, "INFO"), handlers=[handler])
     for configured in logging.root.handlers:
         configured.addFilter(sanitise)
-    sys.excepthook = _failed
-    threading.excepthook = _thread_failed
+    sys.excepthook = _log_uncaught
+    threading.excepthook = _log_uncaught_in_thread
 
 
 def plain_line(text: str) -> str:
@@ -89,11 +89,11 @@ def to_journal() -> bool:
     """Return whether standard error goes to the journal; see ``$JOURNAL_STREAM`` in systemd.exec(5)."""
     if not (stream := os.environ.get("JOURNAL_STREAM")):
         return False
-    found = os.fstat(sys.stderr.fileno())
-    return stream == f"{found.st_dev}:{found.st_ino}"
+    status = os.fstat(sys.stderr.fileno())
+    return stream == f"{status.st_dev}:{status.st_ino}"
 
 
-class ForJournal(logging.Formatter):
+class JournalFormatter(logging.Formatter):
     """Prefixes each line with its priority, including traceback lines."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -104,7 +104,7 @@ class ForJournal(logging.Formatter):
         return "\n".join(f"<{priority}>{line}" for line in text.splitlines() or [""])
 
 
-class ErrorsOnce(logging.Filter):
+class RepeatedErrorFilter(logging.Filter):
     """Logs an unexpected error once with its traceback, and counts repeats from the same line."""
 
     def __init__(self) -> None:
@@ -114,10 +114,10 @@ class ErrorsOnce(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if not record.exc_info or record.exc_info[0] is None:
             return True
-        key = record.name, _cause(record.getMessage()), record.exc_info[0], _place(record.exc_info[2])
+        key = record.name, _mask_numbers(record.getMessage()), record.exc_info[0], _raising_line(record.exc_info[2])
         now = time.monotonic()
-        at, more = self._seen.get(key, (-ERROR_AGAIN_S, 0))
-        if now - at < ERROR_AGAIN_S:
+        at, more = self._seen.get(key, (-ERROR_REPEAT_INTERVAL_S, 0))
+        if now - at < ERROR_REPEAT_INTERVAL_S:
             self._seen[key] = at, more + 1
             return False
         self._seen[key] = now, 0
@@ -149,7 +149,7 @@ class Trouble:
         :param text: a sentence with the cause.
         :param unexpected: log the current exception as an error, with its traceback.
         """
-        cause = _cause(text)
+        cause = _mask_numbers(text)
         if not self._times:
             self._since = time.monotonic()
             self._level = self._usual
@@ -173,26 +173,26 @@ class Trouble:
         self._log.log(level, "%s, after it had failed %s in %.0f s", self._over, times, lasted_s)
 
 
-def _cause(text: str) -> str:
+def _mask_numbers(text: str) -> str:
     """Mask numbers, so that messages that only differ in a time or count have the same cause."""
     return re.sub(r"\d+", "0", text)
 
 
-def _place(traceback: TracebackType | None) -> tuple[str, int] | None:
+def _raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
     while traceback is not None and traceback.tb_next is not None:
         traceback = traceback.tb_next
     return traceback and (traceback.tb_frame.f_code.co_filename, traceback.tb_lineno)
 
 
-def _failed(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+def _log_uncaught(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
     if issubclass(kind, KeyboardInterrupt):
         sys.__excepthook__(kind, error, traceback)
     else:
         log.critical("The process has failed", exc_info=(kind, error, traceback))
 
 
-def _thread_failed(found: threading.ExceptHookArgs) -> None:
-    if found.exc_type is not SystemExit:
-        error = found.exc_value or found.exc_type()
-        name = found.thread.name if found.thread else "?"
-        log.error("The thread %s has failed", name, exc_info=(found.exc_type, error, found.exc_traceback))
+def _log_uncaught_in_thread(failure: threading.ExceptHookArgs) -> None:
+    if failure.exc_type is not SystemExit:
+        error = failure.exc_value or failure.exc_type()
+        name = failure.thread.name if failure.thread else "?"
+        log.error("The thread %s has failed", name, exc_info=(failure.exc_type, error, failure.exc_traceback))

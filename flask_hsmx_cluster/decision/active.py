@@ -10,27 +10,27 @@ from . import reasons, tables
 from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, Renewed, Send
 from .evidence import PortEvidence
 from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
-from .tables import Standing
-from .takeover import MAX_YIELD_S
+from .tables import TieBreakInfo
+from .takeover import YIELD_TIMEOUT_S
 
 if TYPE_CHECKING:
     from .core import Core
 
 #: Offers and grants are repeated this often, s, for a lossy cable.
-HANDOVER_REPEAT_S = 0.02
+HANDOVER_REPEAT_INTERVAL_S = 0.02
 #: A handover that has not succeeded by then has failed, s.
-MAX_HANDOVER_S = 0.5
+HANDOVER_TIMEOUT_S = 0.5
 #: Minimum interval between events about a failed health failover, s.
-FAILURE_NOTED_INTERVAL_S = 60.0
+FAILURE_LOG_INTERVAL_S = 60.0
 #: A difference in reaching the reference addresses must last this long, s. Each gateway probes them once a second, so
 #: one notices a common fault earlier.
-ASKED_APART_S = 3.0
-#: A node that has just released the role leaves it to the other this long, s.
-YIELD_S = 1.0
+REFERENCE_FAULT_DELAY_S = 3.0
+#: A gateway that has just released the role does not claim it again for this long, s.
+RECLAIM_DELAY_S = 1.0
 #: Announcements are repeated after these delays, s (locktime of neighbours is 1 s), then each refresh.
-ANNOUNCE_AGAIN_S = (1.1, 5.0)
+REANNOUNCE_DELAYS_S = (1.1, 5.0)
 #: Minimum interval per port between announcements against a peer that answers too, s (hard case ``announcements``).
-DOUBLE_ANNOUNCE_S = 10.0
+DUPLICATE_ANNOUNCE_INTERVAL_S = 10.0
 
 
 @dataclass
@@ -53,24 +53,24 @@ class Active:
         self.next_renew = NEVER
         self.announce_at: list[float] = []
         self.out_of_hold = False
-        self._both_noted = self._failure_noted = -NEVER
+        self._split_brain_logged_at = self._failure_logged_at = -NEVER
         self._worse_since: float | None = None  #: since when the peer has been healthier
 
     def deadline(self) -> float:
         """Return when the next renewal or announcement is due, s."""
         return min(self.next_renew, self.announce_at[0] if self.announce_at else NEVER)
 
-    def heard(self, beat: Heartbeat) -> None:
+    def on_heartbeat(self, beat: Heartbeat) -> None:
         core = self.core
         handover = self.handover
         if beat.role is Role.ACTIVE:
-            self._both_active(beat)
+            self._resolve_split_brain(beat)
         elif (
             handover and beat.kind in (MessageType.READY, MessageType.NOT_READY) and beat.motive is not handover.motive
         ):
             pass  # it answers an earlier offer
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
-            core.restart.confirmed()
+            core.restart.on_confirmed()
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
             core.takeover.hand_over(reasons.GRANTED[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
@@ -90,16 +90,20 @@ class Active:
             core.peer_lost = True
             core.served_since = core.now
             if beat.motive is HandoverReason.RESTART:
-                core.note("peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name))
+                core.log_event(
+                    "peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name)
+                )
             else:
-                core.note("peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name))
+                core.log_event(
+                    "peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name)
+                )
         else:
-            self.move_for_health()
+            self.fail_over_if_unhealthy()
 
     def step(self) -> None:
         core = self.core
         timing = core.plan.timing
-        if core.lapsed(core.now):
+        if core.is_lease_expired(core.now):
             core.step_down(Sentence("its lease expired"), Phase.LISTENING)
             core.passive.listen_until = core.now + timing.lease_s / 2
             return
@@ -108,7 +112,7 @@ class Active:
             core.send(MessageType.BEAT)
         if self.announce_at and core.now >= self.announce_at[0]:
             self.announce_at = self.announce_at[1:] or [core.now + timing.refresh_s]
-            core.do(Announce(again=True))
+            core.emit(Announce(again=True))
         if (
             core.plan.peer
             and not core.peer_lost
@@ -117,50 +121,52 @@ class Active:
         ):
             core.peer_lost = True
             core.served_since = core.now
-            core.note(
+            core.log_event(
                 "peer_lost",
                 "warning",
                 Sentence("Heartbeats from %(peer)s have stopped", peer=core.plan.peer_name),
-                (core.silence_words(), *core.arbiter.in_words()),
+                (core.describe_silence(), *core.arbiter.describe_reply()),
             )
 
-    def renew_before_beat(self) -> None:
+    def renew_before_heartbeat(self) -> None:
         """Renew with the regular heartbeat, so that the peer always knows when the lease ends.
 
         The peer waits for that moment if heartbeats stop. An unreported renewal raises the outage from 60 to 280 ms.
         """
-        core, timing = self.core, self.core.plan.timing
-        soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
-        if soon and not core.lapsed(core.now):
+        core = self.core
+        timing = self.core.plan.timing
+        due_soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
+        if due_soon and not core.is_lease_expired(core.now):
             self._renew()
 
     def _renew(self) -> None:
         self.next_renew = self.core.now + self.core.plan.timing.renew_s
-        if self.core.arbiter.proven():
-            self.core.do(Renew())
+        if self.core.arbiter.has_recent_proof():
+            self.core.emit(Renew())
 
     def start_renewing(self) -> None:
         """Schedule renewals and announcements of the addresses that have just been claimed."""
         self.next_renew = self.core.now + self.core.plan.timing.renew_s
-        self.announce_at = [self.core.now + delay for delay in ANNOUNCE_AGAIN_S]
+        self.announce_at = [self.core.now + delay for delay in REANNOUNCE_DELAYS_S]
 
     def stop_renewing(self) -> None:
-        self.next_renew, self.announce_at = NEVER, []
+        self.next_renew = NEVER
+        self.announce_at = []
 
     def begin_handover(self, motive: HandoverReason, forced: bool = False) -> None:
         core = self.core
-        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_S, forced=forced)
-        core.do(Send(MessageType.OFFER, motive=motive))
+        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_INTERVAL_S, forced=forced)
+        core.emit(Send(MessageType.OFFER, motive=motive))
 
-    def handover_step(self, handover: Handover) -> None:
+    def step_handover(self, handover: Handover) -> None:
         core = self.core
         if core.now < handover.next_at:
             return
-        handover.next_at = core.now + HANDOVER_REPEAT_S
+        handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S
         if core.takeover.yielding:
             return  # that step has its own timeout
-        most_s = MAX_HANDOVER_S + (MAX_YIELD_S if core.plan.data else 0) + core.takeover.services_timeout_s()
-        if core.now - handover.started > most_s:
+        timeout_s = HANDOVER_TIMEOUT_S + (YIELD_TIMEOUT_S if core.plan.data else 0) + core.takeover.services_timeout_s()
+        if core.now - handover.started > timeout_s:
             text = (
                 Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)
                 if handover.motive is HandoverReason.RESTART
@@ -168,7 +174,7 @@ class Active:
             )
             self.end_handover(False, text)
         elif not core.restart.agreed:
-            core.do(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
+            core.emit(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
     def grant_or_abort(self, ok: bool, text: str) -> None:
         """Grant the role if the peer has all writes (``ok``), or if this gateway is forced, stopping or unhealthy."""
@@ -189,12 +195,12 @@ class Active:
         """Release the addresses, then send the grant, so that two gateways never hold one address."""
         core = self.core
         handover.granted = True
-        handover.next_at = core.now + HANDOVER_REPEAT_S / 2
+        handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S / 2
         causes = frozenset(core.health.causes)
         if handover.motive is HandoverReason.HEALTH:
-            core.damping.moved(core.now, causes)
+            core.damping.record_failover(core.now, causes)
         elif handover.motive is HandoverReason.PREFERRED:
-            core.preference.granted()
+            core.preference.on_granted()
         else:
             core.damping.release(causes)
         core.step_down(
@@ -206,21 +212,22 @@ class Active:
             ),
             keep_handover=True,
         )
-        core.passive.yield_until = core.now + YIELD_S
-        core.do(Send(MessageType.GRANT, motive=handover.motive))
+        core.passive.yield_until = core.now + RECLAIM_DELAY_S
+        core.emit(Send(MessageType.GRANT, motive=handover.motive))
 
     def end_handover(self, ok: bool, text: str) -> None:
         core = self.core
         if self.handover:
-            core.do(HandoverEnded(ok, text, core.now - self.handover.started))
-            asked = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
-            if not ok and (asked or core.now - self._failure_noted > FAILURE_NOTED_INTERVAL_S):
-                self._failure_noted = core.now
-                core.note("handover_failed", "warning", text)
-            before, self.handover = self.handover, None
+            core.emit(HandoverEnded(ok, text, core.now - self.handover.started))
+            requested = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
+            if not ok and (requested or core.now - self._failure_logged_at > FAILURE_LOG_INTERVAL_S):
+                self._failure_logged_at = core.now
+                core.log_event("handover_failed", "warning", text)
+            before = self.handover
+            self.handover = None
             core.restart.end()
             if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
-                core.preference.refused()
+                core.preference.on_refused()
             if core.role is Role.ACTIVE and not ok:
                 core.takeover.roll_back()
 
@@ -233,25 +240,25 @@ class Active:
         if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
             core.health.forget((REFUSED.kind,))  # the kernel may be asked again
         if core.role is Role.ACTIVE:
-            seen = (index for index, port in enumerate(core.peer_ports()) if port.answered)
-            core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in seen}
+            answering = (index for index, port in enumerate(core.peer_ports()) if port.answered)
+            core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in answering}
         if core.now - core.since > 10:
             if core.role is Role.ACTIVE:
                 core.damping.uncured &= core.health.causes
             elif core.peer is not None and core.peer.role is Role.ACTIVE:
                 core.damping.uncured &= core.peer.causes
-        self.move_for_health()
+        self.fail_over_if_unhealthy()
 
-    def move_for_health(self) -> None:
+    def fail_over_if_unhealthy(self) -> None:
         """A less healthy active hands over at once; equal health never moves the role."""
         core = self.core
         if (
-            not self._worse()
+            not self._is_peer_healthier()
             or core.role is not Role.ACTIVE
             or core.renewed_at is None  # the addresses still wait for data and services
             or self.handover
             or not core.peer
-            or not core.peer_fresh()
+            or not core.is_peer_fresh()
             or core.peer.role is not Role.PASSIVE
             or core.peer.listening
             or core.peer.maintenance
@@ -259,29 +266,35 @@ class Active:
             return
         self.begin_handover(HandoverReason.HEALTH)
 
-    def _worse(self) -> bool:
+    def _is_peer_healthier(self) -> bool:
         """Return whether the peer is healthier, and not only because it probed earlier or later."""
         core = self.core
         if not core.health.causes:  # the usual case, checked with each message
             self._worse_since = None
             return False
-        asked = {Cause(CauseKind.NO_REFERENCE)}
-        blocked = core.damping.blocked(core.now) - core.lan.heard_there_only()
-        restarting = core.health.restarting(core.now)
-        mine, theirs = frozenset(core.health.causes) - blocked - restarting, core.lan.peer_causes() - restarting
-        mine -= {cause for cause in asked if core.health.recovering(cause)}
+        probed_causes = {Cause(CauseKind.NO_REFERENCE)}
+        blocked = core.damping.blocked_causes(core.now) - core.lan.ports_where_only_peer_hears_hosts()
+        restarting = core.health.restarting_causes(core.now)
+        mine = frozenset(core.health.causes) - blocked - restarting
+        theirs = core.lan.peer_causes() - restarting
+        mine -= {cause for cause in probed_causes if core.health.is_recovering(cause)}
         if not mine or not tables.healthier(mine, theirs):
             self._worse_since = None
             return False
         if self._worse_since is None:
             self._worse_since = core.now
-        sure = tables.healthier(mine - asked, theirs - asked) or core.now - self._worse_since >= ASKED_APART_S
+        sure = (
+            tables.healthier(mine - probed_causes, theirs - probed_causes)
+            or core.now - self._worse_since >= REFERENCE_FAULT_DELAY_S
+        )
         return sure and core.damping.allows(core.now, mine)
 
-    def _both_active(self, beat: Heartbeat) -> None:
+    def _resolve_split_brain(self, beat: Heartbeat) -> None:
         core = self.core
-        mine = Standing(core.served(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node)
-        theirs = Standing.of(beat, core.plan.peer)
+        mine = TieBreakInfo(
+            core.has_served_guests(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node
+        )
+        theirs = TieBreakInfo.of(beat, core.plan.peer)
         evidence = (
             Sentence(
                 "terms: %(term)s on this gateway, %(theirs)s on %(peer)s",
@@ -297,16 +310,16 @@ class Active:
             ),
         )
         if tables.both_active_winner(mine, theirs) == core.plan.node:
-            if core.now - self._both_noted > 1.0:
-                core.note(
+            if core.now - self._split_brain_logged_at > 1.0:
+                core.log_event(
                     "both_active",
                     "critical",
                     Sentence("Both gateways were active (split-brain). This gateway stays active"),
                     evidence,
                 )
-                core.do(Announce())
-                self.announce_at = [core.now + delay for delay in ANNOUNCE_AGAIN_S]
-            self._both_noted = core.now
+                core.emit(Announce())
+                self.announce_at = [core.now + delay for delay in REANNOUNCE_DELAYS_S]
+            self._split_brain_logged_at = core.now
             core.send(MessageType.BEAT)
         else:
             core.step_down(
@@ -317,7 +330,7 @@ class Active:
                 evidence,
             )
 
-    def peer_holds_too(self, port: PortEvidence) -> None:
+    def on_duplicate_address(self, port: PortEvidence) -> None:
         """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
@@ -331,24 +344,24 @@ class Active:
             )
             core.passive.begin_hold()
         elif core.now - core.since > core.plan.timing.interval_s and (
-            core.now - port.conflict_announced_at >= DOUBLE_ANNOUNCE_S
+            core.now - port.conflict_announced_at >= DUPLICATE_ANNOUNCE_INTERVAL_S
         ):
             port.conflict_announced_at = core.now
-            core.note(
+            core.log_event(
                 "double",
                 "critical",
                 Sentence(
                     "%(peer)s also answers for the virtual IP on %(port)s", peer=core.plan.peer_name, port=port.port
                 ),
             )
-            core.do(Announce())
+            core.emit(Announce())
 
-    def failover(self, event: FailoverRequested) -> None:
+    def on_failover_requested(self, event: FailoverRequested) -> None:
         core = self.core
         if core.role is not Role.ACTIVE:
-            core.do(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
+            core.emit(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
         elif not core.peer_up():  # a late heartbeat is no reason to refuse: the offer has its own timeout
-            core.do(
+            core.emit(
                 HandoverEnded(
                     False,
                     Sentence("%(peer)s does not answer", peer=core.plan.peer_name or Sentence("The other gateway")),
@@ -356,9 +369,9 @@ class Active:
                 )
             )
         elif self.handover is not None:
-            core.do(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
+            core.emit(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
         elif core.renewed_at is None:
-            core.do(
+            core.emit(
                 HandoverEnded(
                     False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
                 )
@@ -371,7 +384,7 @@ class Active:
             why = Sentence(
                 "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
             )
-            core.do(
+            core.emit(
                 HandoverEnded(
                     False, Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why), 0.0
                 )
@@ -379,24 +392,25 @@ class Active:
         else:
             self.begin_handover(event.motive, event.forced)
 
-    def renewed(self, event: Renewed) -> None:
+    def on_lease_renewed(self, event: Renewed) -> None:
         core = self.core
         if core.role is not Role.ACTIVE:
             return
-        if core.lapsed(event.at):
+        if core.is_lease_expired(event.at):
             # The renewal re-created a lapsed address: release it at once, and listen (hard case ``stalls``).
             core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
             core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
-        elif core.arbiter.outlived():
-            core.arbiter.give_up()
+        elif core.arbiter.is_renewal_too_late():
+            core.arbiter.step_down_unproven()
         else:
             if core.renewed_at is None:
                 core.health.forget((REFUSED.kind,))  # of an earlier term
-            core.renewed_at, core.leased_s = event.at, core.plan.timing.lease_s
+            core.renewed_at = event.at
+            core.leased_s = core.plan.timing.lease_s
             if event.extended:
-                core.restart.extended()
+                core.restart.on_address_lease_extended()
 
-    def refused(self, event: Refused) -> None:
+    def on_addresses_refused(self, event: Refused) -> None:
         """Leave the addresses to the peer, which claims as soon as it hears of it."""
         core = self.core
         if core.role is Role.ACTIVE:
@@ -404,6 +418,6 @@ class Active:
             core.step_down(
                 Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason), Phase.WAITING
             )
-            core.passive.wait_until = core.now + YIELD_S
+            core.passive.wait_until = core.now + RECLAIM_DELAY_S
             # By then the peer has noticed, and has claimed if it can.
-            core.passive.yield_until = core.now + YIELD_S + 4 * core.plan.timing.interval_s
+            core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.interval_s

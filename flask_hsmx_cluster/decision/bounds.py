@@ -11,19 +11,19 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from .active import HANDOVER_REPEAT_S
+from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import MAX_ANSWER_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
 from .passive import (
     GATE_LEASES,
-    MAX_TAIL_S,
-    MIN_TAIL_S,
+    MAX_LAST_PROBE_TIMEOUT_S,
+    MIN_LAST_PROBE_TIMEOUT_S,
     OVERDUE_PROBE_INTERVAL_S,
     PROBE_INTERVAL_S,
     WAIT_PROBES_PER_S,
 )
-from .takeover import MAX_PROMOTE_S, MAX_SERVICES_S, MAX_YIELD_S
+from .takeover import PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
 
 
 class Fault(Enum):
@@ -34,8 +34,8 @@ class Fault(Enum):
     POWER_BLINK = "power_blink"  #: its machine is back before its silence was noticed
     POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: its whole machine had stalled within the hour
     AGENT_DEAD = "agent_dead"  #: killed or frozen; its kernel goes on
-    AGENT_THAWED = "agent_thawed"  #: frozen, and it goes on just when its lease has lapsed
-    PAUSE = "pause"  #: the whole machine stands still, and goes on later
+    AGENT_THAWED = "agent_thawed"  #: frozen, and it resumes just when its lease has expired
+    PAUSE = "pause"  #: the whole machine stalls, and resumes later
     LAN_CABLE = "lan_cable"
     DEAD_LAN = "dead_lan"  #: the carrier is up, nothing goes out, or nothing at all passes
     DEAF_LAN = "deaf_lan"  #: the carrier is up, what it sends arrives, nothing comes in
@@ -75,7 +75,7 @@ class Site:
     @property
     def services_s(self) -> float:
         """The longest wait for services and hooks, each time that they are waited for."""
-        return min(MAX_SERVICES_S, self.timing.lease_s / 2) if self.services else 0.0
+        return min(SERVICES_TIMEOUT_S, self.timing.lease_s / 2) if self.services else 0.0
 
 
 @dataclass(frozen=True)
@@ -118,14 +118,14 @@ def message(site: Site, times: int = 1) -> Step:
     )
 
 
-def said_again(offered: bool) -> Step:
+def repeated_message(offered: bool) -> Step:
     """The repetition of a message that was ignored because a later one overtook it on another path.
 
     :param offered: the outage has begun before the offer; else the grant alone can cost something.
     """
-    grant_s = HANDOVER_REPEAT_S / 2
+    grant_s = HANDOVER_REPEAT_INTERVAL_S / 2
     formula = "20 ms for an offer, 10 ms for a grant that was overtaken by a later message"
-    return Step("repeated message", formula, HANDOVER_REPEAT_S + grant_s if offered else grant_s)
+    return Step("repeated message", formula, HANDOVER_REPEAT_INTERVAL_S + grant_s if offered else grant_s)
 
 
 def silence(site: Site) -> Step:
@@ -136,32 +136,32 @@ def carrier(site: Site) -> Step:
     return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
 
 
-def tail_s(site: Site) -> float:
+def last_probe_timeout_s(site: Site) -> float:
     """The wait for the last answer of a probe round: twice the usual round trip, within bounds."""
-    return min(max(4 * site.message_s, MIN_TAIL_S), MAX_TAIL_S)
+    return min(max(4 * site.message_s, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
 
 
 def probing_s(site: Site) -> float:
     """A whole probe round, the wait for its last answer included."""
     timing = site.timing
-    return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + tail_s(site) + site.late_s
+    return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
 
 
 def probing(site: Site) -> Step:
     return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probing_s(site))
 
 
-def ready(site: Site) -> tuple[Step, ...]:
+def claim_steps(site: Site) -> tuple[Step, ...]:
     """The timeouts before the addresses are claimed."""
-    data = Step("database", "at most 100 ms until it is writable", MAX_PROMOTE_S)
+    data = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
     services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
 
-def given_up(site: Site) -> tuple[Step, ...]:
+def release_steps(site: Site) -> tuple[Step, ...]:
     """The timeouts of a handover before the addresses are released."""
     services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
-    data = Step("last writes", "at most 200 ms until they are confirmed", MAX_YIELD_S)
+    data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
@@ -171,7 +171,7 @@ def unanswered(site: Site) -> Step:
     seconds = (
         OVERDUE_PROBE_INTERVAL_S
         + max(timing.round_probes - 2, 0) * (timing.probe_spacing_s + site.late_s)
-        + 2 * (tail_s(site) + site.late_s)
+        + 2 * (last_probe_timeout_s(site) + site.late_s)
     )
     formula = "75 ms + (failed probes − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
     return Step("probes after the lease", formula, seconds)
@@ -182,7 +182,7 @@ def unseen(site: Site) -> Step:
     return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
-def unseen_alive() -> Step:
+def unseen_despite_heartbeats() -> Step:
     seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
     return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
 
@@ -191,7 +191,7 @@ def heartbeats(site: Site, times: int, why: str) -> Step:
     return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.interval_s)
 
 
-def as_long_as_it_lasts(why: str) -> Step:
+def unbounded_step(why: str) -> Step:
     return Step(why, "while it lasts", NEVER)
 
 
@@ -199,28 +199,28 @@ def as_long_as_it_lasts(why: str) -> Step:
 
 
 def _power_off(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF, (), (message(site), silence(site), probing(site), *ready(site)))
+    return Bound(Fault.POWER_OFF, (), (message(site), silence(site), probing(site), *claim_steps(site)))
 
 
 def _power_off_direct(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier(site), probing(site), *ready(site)))
+    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier(site), probing(site), *claim_steps(site)))
 
 
 def _power_blink(site: Site) -> Bound:
     """The rebooted gateway listens. Its peer probes the addresses and claims first."""
     discovery = heartbeats(site, 4, "peer discovery")
-    none = (message(site), silence(site), probing(site), discovery, probing(site), *ready(site))
+    none = (message(site), silence(site), probing(site), discovery, probing(site), *claim_steps(site))
     return Bound(Fault.POWER_BLINK, (), none)
 
 
 def _power_off_after_stall(site: Site) -> Bound:
     patience_s = max(site.timing.lease_s, silence(site).seconds + probing_s(site))
     patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
-    return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message(site), patience, *ready(site)))
+    return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message(site), patience, *claim_steps(site)))
 
 
 def _agent_dead(site: Site) -> Bound:
-    return Bound(Fault.AGENT_DEAD, (), (message(site), unanswered(site), *ready(site)))
+    return Bound(Fault.AGENT_DEAD, (), (message(site), unanswered(site), *claim_steps(site)))
 
 
 def _agent_thawed(site: Site) -> Bound:
@@ -235,45 +235,47 @@ def _agent_thawed(site: Site) -> Bound:
         ),
         heartbeats(site, 4, "peer discovery"),
         message(site, 2),
-        *ready(site),
+        *claim_steps(site),
     )
     return Bound(Fault.AGENT_THAWED, (), none)
 
 
 def _pause(site: Site) -> Bound:
-    return Bound(Fault.PAUSE, _both_notice(site), (message(site), silence(site), probing(site), *ready(site)))
+    return Bound(
+        Fault.PAUSE, _split_brain_steps(site), (message(site), silence(site), probing(site), *claim_steps(site))
+    )
 
 
-def _both_notice(site: Site) -> tuple[Step, ...]:
+def _split_brain_steps(site: Site) -> tuple[Step, ...]:
     """Two gateways that are active and hear each other: one steps down at the peer's next message."""
     return (heartbeats(site, 1, "next heartbeat"), message(site, 2))
 
 
-def _handed_over(site: Site) -> tuple[Step, ...]:
+def _handover_steps(site: Site) -> tuple[Step, ...]:
     """A handover whose outage begins with the fault: offer, answer, grant."""
-    return (message(site, 3), said_again(True), *given_up(site), *ready(site))
+    return (message(site, 3), repeated_message(True), *release_steps(site), *claim_steps(site))
 
 
 def _lan_cable(site: Site) -> Bound:
-    return Bound(Fault.LAN_CABLE, (), (carrier(site), *_handed_over(site)))
+    return Bound(Fault.LAN_CABLE, (), (carrier(site), *_handover_steps(site)))
 
 
 def _dead_lan(site: Site) -> Bound:
     reported = heartbeats(site, 2, "report and reaction")
-    return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), reported, *_handed_over(site)))
+    return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), reported, *_handover_steps(site)))
 
 
 def _deaf_lan(site: Site) -> Bound:
     reported = heartbeats(site, 2, "report and reaction")
-    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_alive(), reported, *_handed_over(site)))
+    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_despite_heartbeats(), reported, *_handover_steps(site)))
 
 
-def _in_order(fault: Fault) -> Callable[[Site], Bound]:
+def _planned_handover(fault: Fault) -> Callable[[Site], Bound]:
     """A handover by an active gateway that serves until it releases the addresses."""
-    return lambda site: Bound(fault, (), (message(site), said_again(False), *ready(site)))
+    return lambda site: Bound(fault, (), (message(site), repeated_message(False), *claim_steps(site)))
 
 
-def _nothing(fault: Fault) -> Callable[[Site], Bound]:
+def _no_outage(fault: Fault) -> Callable[[Site], Bound]:
     return lambda site: Bound(fault, (), ())
 
 
@@ -282,7 +284,7 @@ def _boot_together(site: Site) -> Bound:
         Step("listening", "start-up delay", site.timing.boot_hold_s),
         heartbeats(site, 4, "peer discovery"),
         message(site, 2),
-        *ready(site),
+        *claim_steps(site),
     )
     return Bound(Fault.BOOT_TOGETHER, (message(site, 2),), none)
 
@@ -297,25 +299,25 @@ def _boot_alone(site: Site) -> Bound:
         Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
         Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
         probing(site),
-        *ready(site),
+        *claim_steps(site),
     )
     return Bound(Fault.BOOT_ALONE, (), none)
 
 
 def _take_over(site: Site) -> Bound:
-    return Bound(Fault.TAKE_OVER, (as_long_as_it_lasts("both serve until contact is restored"),), ())
+    return Bound(Fault.TAKE_OVER, (unbounded_step("both serve until contact is restored"),), ())
 
 
 def _silenced(site: Site) -> Bound:
-    return Bound(Fault.SILENCED, (as_long_as_it_lasts("both serve from two leases after the last heartbeat"),), ())
+    return Bound(Fault.SILENCED, (unbounded_step("both serve from two leases after the last heartbeat"),), ())
 
 
 def _isolation(site: Site) -> Bound:
-    return Bound(Fault.ISOLATION, (as_long_as_it_lasts("both serve, because each appears dead to the other"),), ())
+    return Bound(Fault.ISOLATION, (unbounded_step("both serve, because each appears dead to the other"),), ())
 
 
 def _healed(site: Site) -> Bound:
-    return Bound(Fault.HEALED, _both_notice(site), ())
+    return Bound(Fault.HEALED, _split_brain_steps(site), ())
 
 
 BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
@@ -329,12 +331,12 @@ BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
     Fault.LAN_CABLE: _lan_cable,
     Fault.DEAD_LAN: _dead_lan,
     Fault.DEAF_LAN: _deaf_lan,
-    Fault.REQUEST: _in_order(Fault.REQUEST),
-    Fault.RESTART: _nothing(Fault.RESTART),
-    Fault.RETURN: _in_order(Fault.RETURN),
-    Fault.DATABASE: _in_order(Fault.DATABASE),
-    Fault.CABLES: _nothing(Fault.CABLES),
-    Fault.PASSIVE: _nothing(Fault.PASSIVE),
+    Fault.REQUEST: _planned_handover(Fault.REQUEST),
+    Fault.RESTART: _no_outage(Fault.RESTART),
+    Fault.RETURN: _planned_handover(Fault.RETURN),
+    Fault.DATABASE: _planned_handover(Fault.DATABASE),
+    Fault.CABLES: _no_outage(Fault.CABLES),
+    Fault.PASSIVE: _no_outage(Fault.PASSIVE),
     Fault.BOOT_TOGETHER: _boot_together,
     Fault.BOOT_ALONE: _boot_alone,
     Fault.SILENCED: _silenced,
@@ -360,19 +362,19 @@ _CLAIMED_UNHEARD = frozenset(
 
 
 def bound(fault: Fault, site: Site) -> Bound:
-    """Return what a fault may cost."""
-    found = BOUNDS[fault](site)
+    """Return the longest outage and the longest split-brain that a fault can cause."""
+    base = BOUNDS[fault](site)
     if site.arbiter is ArbiterUse.NONE:
-        return found
+        return base
     answer = Step("the arbiter's answer", "at most 1 s", MAX_ANSWER_S)
     formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
     proof = Step("the other gateway's last confirmation", formula, site.timing.give_up_s)
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
-        return replace(found, none=(*found.none, answer, *((proof,) if required else ())))
-    if found.two_s == NEVER:  # an operator's takeover asks nobody before
-        return replace(found, two=() if required and fault is not Fault.TAKE_OVER else (answer,))
-    return found
+        return replace(base, none=(*base.none, answer, *((proof,) if required else ())))
+    if base.two_s == NEVER:  # an operator's takeover asks nobody before
+        return replace(base, two=() if required and fault is not Fault.TAKE_OVER else (answer,))
+    return base
 
 
 def relieved_s(timing: Timing) -> float:

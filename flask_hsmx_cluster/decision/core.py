@@ -17,7 +17,7 @@ from .commit_mode import DatabaseState
 from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
-from .failure_detection import Lan, Stalls
+from .failure_detection import PortMonitor, StallTracker
 from .graceful_restart import Restart, reported_lease_s
 from .health import FailoverDamping, Health
 from .model import (
@@ -31,7 +31,7 @@ from .model import (
     MessageType,
     Phase,
     Plan,
-    PortFacts,
+    PortInfo,
     PortReport,
     Role,
     Start,
@@ -44,9 +44,9 @@ from .takeover import Takeover, Terms
 #: processor time, and each heartbeat still takes two independent paths.
 SPREAD_PATHS = 4
 #: A clone blocks claims for this long after its last proof of life, s (hard case ``clones``).
-CLONE_HEARD_S = 5.0
+CLONE_TIMEOUT_S = 5.0
 #: Retry interval of a claim when the term counter is exhausted, s.
-CLAIM_AGAIN_S = 60.0
+CLAIM_RETRY_INTERVAL_S = 60.0
 
 
 @dataclass(slots=True)  # each heartbeat reads its fields hundreds of times
@@ -78,14 +78,14 @@ class Core:
     peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
     behind: bool = False  #: the data may be older than the peer's
     contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
-    beats_now: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
+    heartbeat_due: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
     #: revisions of the settings with the same ports and addresses as those in force
-    alike: set[int] = field(default_factory=set)
+    compatible_revisions: set[int] = field(default_factory=set)
 
     data: DatabaseState = field(init=False)
     takeover: Takeover = field(init=False)
-    lan: Lan = field(init=False)
-    stalls: Stalls = field(init=False)
+    lan: PortMonitor = field(init=False)
+    stalls: StallTracker = field(init=False)
     restart: Restart = field(init=False)
     preference: Failback = field(init=False)
     arbiter: Arbiter = field(init=False)
@@ -105,8 +105,8 @@ class Core:
         self.behind = self.plan.data and self.start.behind
         self.data = DatabaseState(self)
         self.takeover = Takeover(self)
-        self.lan = Lan(self)
-        self.stalls = Stalls(self)
+        self.lan = PortMonitor(self)
+        self.stalls = StallTracker(self)
         self.restart = Restart(self)
         self.preference = Failback(self)
         self.arbiter = Arbiter(self)
@@ -119,15 +119,17 @@ class Core:
         elif self.start.adopt is not None:
             self.passive.begin_probing(Sentence("its agent was restarted while the virtual IPs were still leased"))
 
-    # Called by the agent - -------------------------------------------------------------------------------
+    # Called by the agent ---------------------------------------------------------------------------------
 
     def replan(self, plan: Plan, now: float) -> None:
         """Apply new settings. Evidence of remaining paths and ports is kept; that of a former peer is dropped."""
-        former, self.plan, self.now = self.plan, plan, now
+        former = self.plan
+        self.plan = plan
+        self.now = now
         self.arbiter.use = plan.arbiter if plan.peer else ArbiterUse.NONE
-        self.stalls.settings_are_here()
+        self.stalls.on_settings_applied()
         if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
-            self.preference.changed()
+            self.preference.on_setting_changed()
         if former.peer != plan.peer:
             self._forget_peer()
         self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path) for path in plan.paths}
@@ -137,12 +139,14 @@ class Core:
         if (former.ports, former.further_ports) != (plan.ports, plan.further_ports):  # causes name ports by their index
             self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN, CauseKind.ENSLAVED, CauseKind.UNREACHABLE))
         if (former.ports, former.addresses) == (plan.ports, plan.addresses):
-            self.alike.add(plan.revision)
+            self.compatible_revisions.add(plan.revision)
         else:
-            self.alike = {plan.revision}
+            self.compatible_revisions = {plan.revision}
             self.reset_probe_counts()
             if (probing := self.passive.probing) is not None:  # it probed the old addresses
-                probing.sent, probing.started, probing.next_at = 0, now, now
+                probing.sent = 0
+                probing.started = now
+                probing.next_at = now
         self.active.next_renew = min(self.active.next_renew, now + plan.timing.renew_s)
         self._next_beat = min(self._next_beat, now + plan.timing.interval_s)
 
@@ -153,55 +157,55 @@ class Core:
         self.now = max(self.now, now)
         match event:
             case events.Heard():
-                self._heard(event)
+                self._on_heartbeat(event)
             case events.AddressSeen():
-                self.lan.address_seen(event)
-            case events.StrangerSeen():
-                self.lan.stranger(event)
+                self.lan.on_address_seen(event)
+            case events.OtherHostSeen():
+                self.lan.on_other_host(event)
             case events.CloneHeard():
-                self._clone_heard(event)
-            case events.NotAsked():
+                self._on_clone_heard(event)
+            case events.ProbeNotSent():
                 if port := self.ports.get(event.port):
-                    port.not_asked(now)
+                    port.record_unsent_probe(now)
             case events.Carrier():
-                self.lan.carrier(event)
+                self.lan.on_carrier(event)
             case events.Renewed():
-                self.active.renewed(event)
+                self.active.on_lease_renewed(event)
             case events.HealthReport():
                 self.health.report(event.cause, event.bad, now)
-                self.active.move_for_health()
+                self.active.fail_over_if_unhealthy()
             case events.Refused():
-                self.active.refused(event)
+                self.active.on_addresses_refused(event)
             case events.FailoverRequested():
-                self.active.failover(event)
+                self.active.on_failover_requested(event)
             case events.TakeOverRequested():
                 self.passive.take_over(event)
-            case events.ReturnBlocked():
+            case events.FailbackBlocked():
                 self.preference.blocked = event.why
             case events.SettingsExpected():
                 self.stalls.expect_settings()
             case events.RestartRequested():
                 self.restart.begin(event)
             case events.DataKept():
-                self.restart.data_kept(event)
+                self.restart.on_write_lease_extended(event)
             case events.MaintenanceSet():
-                self._maintenance_set(event)
+                self._on_maintenance_set(event)
             case events.DataPromoted():
-                self.takeover.database_promoted(event)
+                self.takeover.on_database_promoted(event)
             case events.DataYielded():
-                self.takeover.database_yielded(event)
+                self.takeover.on_database_yielded(event)
             case events.FollowerSeen():
-                self.data.follower_seen(event)
+                self.data.on_follower_report(event)
             case events.SynchronousSet():
-                self.data.synchronous_set(event.on)
+                self.data.on_commit_mode_set(event.on)
             case events.CommitSeen():
-                self.data.commit_seen(event.waited)
+                self.data.on_test_commit(event.waited)
             case events.ServicesReady():
-                self.takeover.services_ready(event)
+                self.takeover.on_services_ready(event)
             case events.ArbiterAnswered():
-                self.arbiter.answered(event)
+                self.arbiter.on_reply(event)
             case events.TermsReserved():
-                self.terms.reserved(event)
+                self.terms.on_reserved(event)
         return self._drain()
 
     def wake(self, now: float) -> list[Effect]:
@@ -209,27 +213,27 @@ class Core:
         if self.restart.over:
             return []
         self.now = max(self.now, now)
-        self.beats_now = now >= self._next_beat
+        self.heartbeat_due = now >= self._next_beat
         if self.arbiter.use:
             self.arbiter.step()
-        if self.beats_now:
+        if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
-            self.lan.watch_health()
+            self.lan.update_port_health()
             self.active.watch_health()
             if self.plan.preferred:
                 self.preference.step()
             if self.role is Role.ACTIVE:
-                self.active.renew_before_beat()
+                self.active.renew_before_heartbeat()
             self._beats += 1
-            self.do(Send(MessageType.BEAT, self._beat_paths()))
+            self.emit(Send(MessageType.BEAT, self._beat_paths()))
         if self.now >= self.takeover.timeout_at:
-            self.takeover.timed_out()
+            self.takeover.on_timeout()
         if self.plan.data:
             self.data.step()
         if self.now >= self.restart.timeout_at:
-            self.restart.data_kept(events.DataKept(False))
+            self.restart.on_write_lease_extended(events.DataKept(False))
         if self.active.handover:
-            self.active.handover_step(self.active.handover)
+            self.active.step_handover(self.active.handover)
         if self.role is Role.ACTIVE:
             self.active.step()
         else:
@@ -261,7 +265,7 @@ class Core:
             ),
         )
 
-    def ran_late(self, gap_s: float, now: float) -> list[Effect]:
+    def recover_from_stall(self, gap_s: float, now: float) -> list[Effect]:
         """Distrust all timers and listen again after the loop was frozen, starved or suspended.
 
         A valid lease is kept (hard case ``agent_restart``). A lapsed one is never renewed (hard case ``stalls``).
@@ -272,14 +276,14 @@ class Core:
         timing = self.plan.timing
         self.passive.probing = self.passive.hold = self.passive.granted = None
         self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
-        self.note(
+        self.log_event(
             "late",
             "warning",
             Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
             (Sentence("the agent resets its timers and waits for heartbeats before it acts"),),
         )
         if self.role is Role.ACTIVE:
-            if self.renewed_at is None or self.lapsed(now):
+            if self.renewed_at is None or self.is_lease_expired(now):
                 self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
                 self.passive.listen_until = now + max(3 * timing.interval_s, timing.lease_s / 2)
         else:
@@ -289,7 +293,7 @@ class Core:
         self._next_beat = self.passive.next_probe = now
         return self._drain()
 
-    def lapsed(self, at: float) -> bool:
+    def is_lease_expired(self, at: float) -> bool:
         """Return whether the lease of the addresses is over by that moment, boot time in s."""
         return self.renewed_at is not None and at - self.renewed_at > self.leased_s
 
@@ -297,10 +301,10 @@ class Core:
         self,
         kind: MessageType,
         motive: HandoverReason = HandoverReason.REQUEST,
-        facts: Mapping[str, PortFacts] = {},
+        port_info: Mapping[str, PortInfo] = {},
         forwards: bool = False,
     ) -> Heartbeat:
-        """Return the next message, with the agent's ``facts`` by port and whether the kernel ``forwards``."""
+        """Return the next message, with the agent's ``port_info`` by port and whether the kernel ``forwards``."""
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
         left_s = self.restart.reported_left_s(kind, self.renewed_at if holds else None)
         return Heartbeat(
@@ -310,8 +314,8 @@ class Core:
             motive=HandoverReason.RESTART if self.restart.agreed else motive,
             listening=self.phase is Phase.LISTENING,
             maintenance=self.maintenance,
-            served=self.role is Role.ACTIVE and self.served(),
-            synchronous=self.data.confirms(),
+            served=self.role is Role.ACTIVE and self.has_served_guests(),
+            synchronous=self.data.commits_wait_for_peer(),
             spread=kind is MessageType.BEAT and bool(self._beat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
@@ -319,54 +323,57 @@ class Core:
             revision=self.plan.revision,
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
-            ports=tuple([self._report(port, facts.get(name), holds) for name, port in self.ports.items()]),
+            ports=tuple([self._port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]),
         )
 
-    def _report(self, port: PortEvidence, facts: PortFacts | None, holds: bool) -> PortReport:
-        passive, heard_at = self.role is Role.PASSIVE, port.peer_heard_at
+    def _port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
+        passive = self.role is Role.PASSIVE
+        heard_at = port.peer_heard_at
         return PortReport(
-            facts.mac if facts else bytes(6),
+            info.mac if info else bytes(6),
             port.carrier,
             holds,
             port.strangers(self.now),
             peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
-            unseen=passive and self.passive.unseen(port),
+            unseen=passive and self.passive.is_address_unseen(port),
             answered=passive and (port.answered_at or -NEVER) >= self.since,
-            replies=facts is not None and facts.replies,
-            mute=facts is not None and facts.mute,
+            replies=info is not None and info.replies,
+            mute=info is not None and info.mute,
         )
 
     # Events ---------------------------------------------------------------------------------------------
 
-    def _heard(self, event: events.Heard) -> None:
-        beat, path = event.beat, self.paths.get(event.path)
+    def _on_heartbeat(self, event: events.Heard) -> None:
+        beat = event.beat
+        path = self.paths.get(event.path)
         if path is None:
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an outage does not count as packet loss
-        path.heard(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
-        self.lan.heard(path.path.port, beat)
-        self.arbiter.heard(beat.kind, event.echo_at)
+        path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
+        self.lan.on_heartbeat(path.path.port, beat)
+        self.arbiter.on_heartbeat(beat.kind, event.echo_at)
         if beat.kind is MessageType.PROBE:
             self._peer_asked_at = self.now
-            self.do(Send(MessageType.ANSWER, (event.path,)))
+            self.emit(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
             return  # the path works, but this is a copy, or a guest has delayed it and its sender may be dead
         if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
-            self.stalls.watch(self.now - self.peer_at)
+            self.stalls.record_silence(self.now - self.peer_at)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
         if beat.kind is MessageType.BEAT:
-            self._keep_step()
-        before, self.peer = self.peer, beat
-        self.lan.take_macs()
-        self.terms.watch(beat.term)
-        if beat.revision not in self.alike:  # the peer may have other addresses, and not answer for ours
+            self._align_next_heartbeat()
+        before = self.peer
+        self.peer = beat
+        self.lan.record_peer_macs()
+        self.terms.observe(beat.term)
+        if beat.revision not in self.compatible_revisions:  # the peer may have other addresses, and not answer for ours
             self.reset_probe_counts()
         if self.peer_lost:
             self.peer_lost = False
-            self.note(
+            self.log_event(
                 "peer_back",
                 "info",
                 Sentence(
@@ -374,16 +381,17 @@ class Core:
                 ),
             )
             if self.role is Role.ACTIVE:
-                self.do(Announce())  # every regained contact is announced (keepalived #166)
-        if self.restart.heard(beat):
+                self.emit(Announce())  # every regained contact is announced (keepalived #166)
+        if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
-        self.passive.end_doubt(event.path)
+        self.passive.end_suspicion(event.path)
         if beat.role is Role.ACTIVE:
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
             if self.role is Role.PASSIVE:
-                knew, self.behind = self.behind, self.plan.data and not beat.synchronous
-                if self.behind and not knew:
+                was_behind = self.behind
+                self.behind = self.plan.data and not beat.synchronous
+                if self.behind and not was_behind:
                     self.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
                 self.data.degraded_since = None
             self.passive.peer_passive_since = None
@@ -398,15 +406,16 @@ class Core:
             self.passive.peer_passive_since = self.now
         if self.role is Role.ACTIVE:
             if self.plan.data:
-                self.data.go_on_alone()
-            self.active.heard(beat)
+                self.data.switch_to_async_if_due()
+            self.active.on_heartbeat(beat)
         else:
-            self.passive.heard(beat)
+            self.passive.on_heartbeat(beat)
 
-    def _clone_heard(self, event: events.CloneHeard) -> None:
-        first, self._clone_at = not self.clone_near(), self.now
+    def _on_clone_heard(self, event: events.CloneHeard) -> None:
+        first = not self.is_clone_alive()
+        self._clone_at = self.now
         if first:
-            self.note(
+            self.log_event(
                 "clone_alive",
                 "critical",
                 Sentence("Another machine with this gateway's identity is running"),
@@ -419,14 +428,14 @@ class Core:
                 ),
             )
 
-    def clone_near(self) -> bool:
+    def is_clone_alive(self) -> bool:
         """Return whether a clone was recently proven alive. It could claim at the same time."""
-        return self.now - self._clone_at < CLONE_HEARD_S
+        return self.now - self._clone_at < CLONE_TIMEOUT_S
 
-    def _maintenance_set(self, event: events.MaintenanceSet) -> None:
+    def _on_maintenance_set(self, event: events.MaintenanceSet) -> None:
         if self.maintenance != event.on:
             self.maintenance = event.on
-            self.note(
+            self.log_event(
                 "maintenance", "info", Sentence("Maintenance started") if event.on else Sentence("Maintenance ended")
             )
             self.send(MessageType.BEAT)
@@ -436,7 +445,10 @@ class Core:
     def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
         self.takeover.release()
         self.arbiter.leave()
-        self.role, self.phase, self.why, self.since = Role.PASSIVE, phase, why, self.now
+        self.role = Role.PASSIVE
+        self.phase = phase
+        self.why = why
+        self.since = self.now
         self.renewed_at = None
         self.active.stop_renewing()
         self.active.out_of_hold = False
@@ -447,7 +459,7 @@ class Core:
         self.passive.peer_passive_since = None
         self.passive.next_probe = self.now
         self.reset_probe_counts()
-        self.note(
+        self.log_event(
             "passive",
             "warning" if not keep_handover else "info",
             Sentence("Became passive: %(why)s", why=why),
@@ -476,11 +488,15 @@ class Core:
         :param released: the peer stopped its active-only services before it handed over.
         """
         if term is None:
-            if self.terms.used_up():
+            if self.terms.is_exhausted():
                 self._refuse_claim()
                 return
-            term = self.terms.take()
-        self.role, self.phase, self.term, self.why, self.since = Role.ACTIVE, Phase.LEADING, term, why, self.now
+            term = self.terms.allocate()
+        self.role = Role.ACTIVE
+        self.phase = Phase.LEADING
+        self.term = term
+        self.why = why
+        self.since = self.now
         self.passive.probing = self.passive.hold = self.passive.granted = None
         self.passive.settled = True
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
@@ -488,23 +504,25 @@ class Core:
         self.served_since = self.now
         self.renewed_at = None
         if term != self.start.adopt:
-            self.preference.begin(motive)
+            self.preference.on_term_started(motive)
         self.active.stop_renewing()  # until the addresses are claimed
         # A hold lasts a whole lease, and no service outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
         self.send(MessageType.BEAT)
-        self.note("active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence)
-        if not self.terms.on_disk(term):
-            self.note(
+        self.log_event(
+            "active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence
+        )
+        if not self.terms.is_reserved(term):
+            self.log_event(
                 "term_not_on_disk",
                 "critical",
                 Sentence("Term %(term)s could not be reserved on disk before the takeover", term=term),
             )
-        self.terms.watch(term)
+        self.terms.observe(term)
 
     def _refuse_claim(self) -> None:
         """Stay passive when the term counter is exhausted: a reused term could override a later one."""
-        self.note(
+        self.log_event(
             "terms_used_up",
             "critical",
             Sentence("This gateway cannot become active: the term counter is exhausted"),
@@ -512,12 +530,16 @@ class Core:
         )
         self.phase = Phase.WAITING
         self.passive.probing = self.passive.hold = self.passive.granted = None
-        self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_AGAIN_S
+        self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_RETRY_INTERVAL_S
 
     def _forget_peer(self) -> None:
         """Forget a former peer, except its term: later terms must stay above it."""
-        self.peer, self.peer_at, self.peer_lost, self.peer_was_active = None, None, False, False
-        self.peer_synchronous, self.behind = None, False
+        self.peer = None
+        self.peer_at = None
+        self.peer_lost = False
+        self.peer_was_active = False
+        self.peer_synchronous = None
+        self.behind = False
         self.data.forget_peer()
         self.restart.peer_until = -NEVER
         self.paths.clear()
@@ -527,7 +549,7 @@ class Core:
         self.active.end_handover(False, Sentence("The other gateway has left the cluster"))
         self.passive.forget_peer()
 
-    def _keep_step(self) -> None:
+    def _align_next_heartbeat(self) -> None:
         """Send our heartbeat on receiving the peer's if it is due soon, so that one wake-up serves both.
 
         Waking up costs ten times as much as the work itself. The first sender wakes twice, so the next heartbeat is
@@ -550,15 +572,15 @@ class Core:
                 return ()
         return tuple(self.paths)[self._beats % 2 :: 2]
 
-    def leading(self) -> bool:
+    def is_active(self) -> bool:
         return self.role is Role.ACTIVE
 
-    def served(self) -> bool:
+    def has_served_guests(self) -> bool:
         return any(
             port.stranger_at is not None and port.stranger_at >= self.served_since for port in self.ports.values()
         )
 
-    def peer_fresh(self) -> bool:
+    def is_peer_fresh(self) -> bool:
         """Return whether the peer was heard on any path within the time that starts a suspicion."""
         return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
 
@@ -578,34 +600,35 @@ class Core:
 
     def peer_ports(self) -> tuple[PortReport, ...]:
         """Return the peer's last port reports; empty if it has other ports or addresses."""
-        return self.peer.ports if self.peer and self.peer.revision in self.alike else ()
+        return self.peer.ports if self.peer and self.peer.revision in self.compatible_revisions else ()
 
     def probe_addresses(self) -> None:
         for port in self.ports.values():
             if port.carrier:
-                port.probed(self.now)
-        self.do(ProbeAddresses())
+                port.record_probe(self.now)
+        self.emit(ProbeAddresses())
 
-    def questions(self) -> int:
+    def required_probes(self) -> int:
         """Return how many consecutive unanswered probes count as silence."""
         to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
         lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
         return tables.questions(lost, self.plan.timing.round_probes)
 
-    def silence_words(self) -> str:
+    def describe_silence(self) -> str:
         if self.peer_at is None:
             return Sentence("no heartbeat had ever arrived")
         return Sentence("no heartbeat on any link for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
 
     def send(self, kind: MessageType) -> None:
-        self.do(Send(kind))
+        self.emit(Send(kind))
 
-    def note(self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = ()) -> None:
-        self.do(Note(kind, severity, text, evidence))
+    def log_event(self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = ()) -> None:
+        self.emit(Note(kind, severity, text, evidence))
 
-    def do(self, effect: Effect) -> None:
+    def emit(self, effect: Effect) -> None:
         self._out.append(effect)
 
     def _drain(self) -> list[Effect]:
-        out, self._out = self._out, []
+        out = self._out
+        self._out = []
         return out

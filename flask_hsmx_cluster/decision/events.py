@@ -1,4 +1,4 @@
-"""The decision core's inputs (events) and outputs (effects). None is changed, but frozen ones are slow to build."""
+"""The decision core's inputs (events) and outputs (effects). They are not frozen only because that is slow."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class AddressSeen:
 
 
 @dataclass(slots=True)
-class StrangerSeen:
+class OtherHostSeen:
     """A frame of neither gateway was heard on a virtual-IP port."""
 
     port: str
@@ -60,7 +60,7 @@ class CloneHeard:
 
 
 @dataclass(slots=True)
-class NotAsked:
+class ProbeNotSent:
     """:class:`ProbeAddresses` could not be sent on a port: its frames are not built yet, or its queue is full."""
 
     port: str
@@ -121,7 +121,7 @@ class RestartRequested:
 
 
 @dataclass(slots=True)
-class ReturnBlocked:
+class FailbackBlocked:
     """An external reason that blocks failback; "" if there is none."""
 
     why: str
@@ -129,7 +129,7 @@ class ReturnBlocked:
 
 @dataclass(slots=True)
 class SettingsExpected:
-    """The peer is about to have other settings in force, perhaps before it can say so."""
+    """The peer is about to apply new settings, and may stall before it reports them."""
 
 
 @dataclass(slots=True)
@@ -221,16 +221,16 @@ Event = (
     Heard
     | Carrier
     | AddressSeen
-    | StrangerSeen
+    | OtherHostSeen
     | CloneHeard
-    | NotAsked
+    | ProbeNotSent
     | HealthReport
     | Renewed
     | Refused
     | FailoverRequested
     | TakeOverRequested
     | RestartRequested
-    | ReturnBlocked
+    | FailbackBlocked
     | SettingsExpected
     | MaintenanceSet
     | TermsReserved
@@ -259,7 +259,7 @@ class Send:
 
 @dataclass(slots=True)
 class ProbeAddresses:
-    """Ask on the wire who holds the virtual IPs, on every port; :class:`NotAsked` where that is impossible."""
+    """Probe the virtual IPs on every port, by ARP or neighbour discovery. A failure gives :class:`ProbeNotSent`."""
 
 
 @dataclass(slots=True)

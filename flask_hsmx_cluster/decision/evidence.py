@@ -9,31 +9,33 @@ from enum import Enum
 from .model import NEVER, Path
 
 #: MACs kept per port: enough for a large hotel, because a forgotten one must be learned again.
-KEPT = 8192
+MAX_NEIGHBOURS = 8192
 #: Neighbours are learned during this much contact with the peer, s. ARP caches refresh every 30-60 s.
 LEARNED_S = 60.0
 #: A frame read this shortly before a message of the peer may have arrived after it, s.
-READ_LATE_S = 0.5
+MAX_READ_DELAY_S = 0.5
 #: A neighbour heard this long after the peer's last message proves that the fault is at the peer, s.
-SETTLED_S = 10.0
+PEER_FAULT_DELAY_S = 10.0
 #: A port has traffic if a third host was heard within this time, s. ARP caches refresh every 30-60 s.
-STRANGER_FRESH_S = 60.0
+MAX_TRAFFIC_AGE_S = 60.0
 #: Heartbeats kept per path to estimate packet loss.
 LOSS_WINDOW = 50
 #: A conflicting MAC is shown this long after it was last seen, s.
-CONFLICT_SHOWN_S = 30.0
+MAX_CONFLICT_AGE_S = 30.0
 #: The peer may send frames with its former MAC for so long, s: they are built beforehand, and new ones take a while.
-FORMER_MAC_S = 10.0
+FORMER_MAC_GRACE_S = 10.0
 #: A port is not cut off if it heard other hosts this long after the peer, and this recently, s.
-ALONE_AFTER_S, ALONE_FRESH_S = 0.1, 10.0
+CUT_OFF_MARGIN_S = 0.1
+MAX_NEIGHBOUR_AGE_S = 10.0
 #: The peer's report on a port is ignored for this long plus three heartbeats after it was cut off, s. It probes every
 #: 0.5 s, and has had no answer yet.
 RECOVERY_S = 0.6
 #: Frames this soon after the last answer prove nothing, s: two probes. A port that hears again needs time for one probe
 #: and its answer, s.
-STILL_ANSWERED_S, ASKED_AGAIN_S = 1.0, 0.6
+ANSWER_GRACE_S = 1.0
+REPROBE_DELAY_S = 0.6
 #: A port may be deaf if the virtual IP fell silent this long before the peer did, s. Probes are 0.5 s apart.
-SILENT_BEFORE_S = 1.25
+DEAF_PORT_LEAD_S = 1.25
 #: Regular probes of the virtual IP that must stay unanswered before it counts as unseen (0.5 s apart).
 UNSEEN_PROBES = 3
 #: The same where the peer's heartbeats still arrive on that port: a lossy network is not a dead one.
@@ -51,42 +53,43 @@ class Neighbours:
         self._known: OrderedDict[bytes, None] = OrderedDict()
         self._newcomers: OrderedDict[bytes, float] = OrderedDict()  #: and when each was first heard, boot time in s
         self._peer_at: float | None = None
-        self._beside_s = 0.0  #: total time of contact with the peer on this port
+        self._contact_s = 0.0  #: total time of contact with the peer on this port
         self._settled = False
 
     @property
     def learned(self) -> bool:
         """Whether the learning period is over."""
-        return self._beside_s >= LEARNED_S
+        return self._contact_s >= LEARNED_S
 
     def __len__(self) -> int:
         return len(self._known) + len(self._newcomers)
 
-    def heard(self, mac: bytes, now: float) -> bool:
+    def record_host(self, mac: bytes, now: float) -> bool:
         """Record a third host's frame, and return whether it is a neighbour's."""
         if mac in self._known:
             self._known.move_to_end(mac)
-            if self._peer_at is not None and now - self._peer_at > SETTLED_S and not self._settled:
+            if self._peer_at is not None and now - self._peer_at > PEER_FAULT_DELAY_S and not self._settled:
                 self._settled = True
                 self._newcomers.clear()  # this port may have been elsewhere meanwhile
             return True
         self._newcomers.setdefault(mac, now)
-        _bound(self._newcomers)
+        _evict_oldest(self._newcomers)
         return self._settled or not self.learned
 
-    def met(self, now: float, away_s: float) -> None:
+    def record_peer(self, now: float, away_s: float) -> None:
         """Record a message of the peer, and make the hosts heard before it neighbours.
 
         :param away_s: after a longer gap they are discarded, because the port may have been in another network.
         """
         if self._peer_at is not None and now - self._peer_at <= away_s:
-            self._beside_s += now - self._peer_at
+            self._contact_s += now - self._peer_at
         elif not self._settled:
             self._newcomers.clear()
-        self._peer_at, self._settled = now, False
-        while self._newcomers and next(iter(self._newcomers.values())) <= now - READ_LATE_S:
+        self._peer_at = now
+        self._settled = False
+        while self._newcomers and next(iter(self._newcomers.values())) <= now - MAX_READ_DELAY_S:
             self._known[self._newcomers.popitem(last=False)[0]] = None
-            _bound(self._known)
+            _evict_oldest(self._known)
 
     def latest(self, count: int) -> list[bytes]:
         """Return the MACs that were heard last; newcomers count as the latest."""
@@ -94,11 +97,12 @@ class Neighbours:
 
     def forget_peer(self) -> None:
         """Restart the learning period."""
-        self._peer_at, self._beside_s = None, 0.0
+        self._peer_at = None
+        self._contact_s = 0.0
 
 
-def _bound(macs: OrderedDict[bytes, None] | OrderedDict[bytes, float]) -> None:
-    if len(macs) > KEPT:
+def _evict_oldest(macs: OrderedDict[bytes, None] | OrderedDict[bytes, float]) -> None:
+    if len(macs) > MAX_NEIGHBOURS:
         macs.popitem(last=False)
 
 
@@ -123,7 +127,7 @@ class PathEvidence:
     #: when recent heartbeats came, and a running count of the intervals that they cover
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
-    def heard(self, now: float, rtt_s: float | None, every: int) -> None:
+    def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
         """Note a message.
 
         :param every: intervals between regular heartbeats on this path; 0 for other messages.
@@ -152,7 +156,8 @@ class PathEvidence:
         """Return the share of recent heartbeats that did not arrive."""
         if len(self.beats) < LOSS_WINDOW:
             return 0.0
-        (first_at, first), (last_at, last) = self.beats[0], self.beats[-1]
+        (first_at, first) = self.beats[0]
+        (last_at, last) = self.beats[-1]
         took = (last_at - first_at) / interval_s
         return max(0.0, 100.0 * (1 - (last - first) / took)) if took > 0 else 0.0
 
@@ -190,7 +195,7 @@ class PortEvidence:
     #: others were heard here while the peer was not
     cut_off_at: float = float("-inf")
     #: a probe could not be sent
-    not_asked_at: float = float("-inf")
+    probe_unsent_at: float = float("-inf")
 
     def set_carrier(self, up: bool, now: float) -> None:
         """Note the carrier. A port that has just come up has proved nothing yet."""
@@ -199,17 +204,17 @@ class PortEvidence:
             self.carrier_since = now
             self.heard_since = None
 
-    def probed(self, now: float) -> None:
+    def record_probe(self, now: float) -> None:
         self.probed_at = now
         self.unanswered += 1
 
-    def not_asked(self, now: float) -> None:
-        """Take back the last probe: it was not sent."""
-        self.not_asked_at = now
+    def record_unsent_probe(self, now: float) -> None:
+        """Do not count the last probe: it was not sent."""
+        self.probe_unsent_at = now
         self.unanswered = max(0, self.unanswered - 1)
 
     def reset_probe_count(self) -> None:
-        """Drop what the silence of the virtual IP has shown so far."""
+        """Discard the unanswered probes so far."""
         self.unanswered = 0
         self.heard_since = None
 
@@ -219,39 +224,41 @@ class PortEvidence:
         self.unanswered = 0
 
     def forget_peer(self) -> None:
-        """Drop what a former peer has shown here; carrier, strangers and conflicts stay."""
+        """Discard the evidence about a former peer. Carrier, other hosts and conflicts are kept."""
         self.answered_at = self.both_ways_at = self.peer_heard_at = None
         self.unanswered = 0
         self.neighbours.forget_peer()
         self.signed_mac = self.former_mac = b""
 
-    def signed(self, mac: bytes, now: float) -> None:
+    def record_signed_mac(self, mac: bytes, now: float) -> None:
         """Record the peer's signed MAC, and clear conflicts attributed to it."""
         if mac != self.signed_mac:
-            self.former_mac, self.signed_mac, self.mac_changed_at = self.signed_mac, mac, now
+            self.former_mac = self.signed_mac
+            self.signed_mac = mac
+            self.mac_changed_at = now
         self.unsigned.pop(mac, None)
         if mac == self.conflict_mac:
             self.conflict_at = None
 
-    def was_peers(self, mac: bytes, now: float) -> bool:
+    def is_former_peer_mac(self, mac: bytes, now: float) -> bool:
         """Return whether the peer had this MAC until a moment ago."""
-        return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_S
+        return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_GRACE_S
 
-    def heard_stranger(self, mac: bytes, now: float) -> None:
+    def record_other_host(self, mac: bytes, now: float) -> None:
         """Record a frame from a third host."""
         self.stranger_at = now
-        if self.neighbours.heard(mac, now):
+        if self.neighbours.record_host(mac, now):
             self.neighbour_at = now
-        self.heard(now)
+        self.record_traffic(now)
 
     def strangers(self, now: float) -> bool:
         """Return whether others than the peer were heard here since the carrier came up, and lately."""
-        return self._lately(self.stranger_at, now)
+        return self._is_recent(self.stranger_at, now)
 
-    def _lately(self, at: float | None, now: float) -> bool:
-        return at is not None and at >= self.carrier_since and now - at <= STRANGER_FRESH_S
+    def _is_recent(self, at: float | None, now: float) -> bool:
+        return at is not None and at >= self.carrier_since and now - at <= MAX_TRAFFIC_AGE_S
 
-    def others_since_peer(self, now: float, silent_s: float) -> bool:
+    def hears_neighbours_but_not_peer(self, now: float, silent_s: float) -> bool:
         """Return whether neighbours are heard here, and the peer was not for so long before that.
 
         The fault is then at the peer's port.
@@ -259,41 +266,41 @@ class PortEvidence:
         return (
             self.peer_heard_at is not None
             and self.neighbour_at is not None
-            and self._lately(self.neighbour_at, now)
+            and self._is_recent(self.neighbour_at, now)
             and self.neighbour_at > self.peer_heard_at + silent_s
-            and now - self.neighbour_at < ALONE_FRESH_S
+            and now - self.neighbour_at < MAX_NEIGHBOUR_AGE_S
         )
 
-    def watch_peer(self, now: float, interval_s: float, contact_since: float) -> None:
-        """Remember when the peer's end was last found broken: neighbours were heard here since it was, or it never was.
+    def track_peer_cut_off(self, now: float, interval_s: float, contact_since: float) -> None:
+        """Record the time if the peer's port seems cut off: neighbours are heard here, but the peer is not.
 
         :param contact_since: since when it has been heard at all, on whichever path.
         """
-        missed_at = -NEVER if self.peer_heard_at is None else self.peer_heard_at + 3 * interval_s + ALONE_AFTER_S
-        if self._lately(self.neighbour_at, now) and (self.neighbour_at or -NEVER) > max(missed_at, contact_since):
+        missed_at = -NEVER if self.peer_heard_at is None else self.peer_heard_at + 3 * interval_s + CUT_OFF_MARGIN_S
+        if self._is_recent(self.neighbour_at, now) and (self.neighbour_at or -NEVER) > max(missed_at, contact_since):
             self.cut_off_at = now
 
     def peer_was_cut_off(self, now: float, interval_s: float) -> bool:
         """Return whether the peer's end is broken, or was until a moment ago."""
         return now - self.cut_off_at < 3 * interval_s + RECOVERY_S
 
-    def heard(self, now: float) -> None:
+    def record_traffic(self, now: float) -> None:
         """Record that this port receives frames."""
-        if self.heard_since is None and (self.answered_at is None or now > self.answered_at + STILL_ANSWERED_S):
+        if self.heard_since is None and (self.answered_at is None or now > self.answered_at + ANSWER_GRACE_S):
             self.heard_since = now
 
-    def hears_and_asked(self, now: float) -> bool:
+    def was_probed_since_traffic(self, now: float) -> bool:
         """Return whether others were heard here after the virtual IP had fallen silent, and it was probed since."""
-        return self.heard_since is not None and now - self.heard_since >= ASKED_AGAIN_S
+        return self.heard_since is not None and now - self.heard_since >= REPROBE_DELAY_S
 
-    def forwards(self) -> bool:
+    def passes_traffic(self) -> bool:
         """Return whether a frame of anybody else has come in since the carrier came up."""
         latest = max(
             (at for at in (self.stranger_at, self.peer_heard_at, self.answered_at) if at is not None), default=None
         )
         return self.carrier and latest is not None and latest >= self.carrier_since
 
-    def readable(self, cold: bool) -> bool:
+    def is_silence_evidence(self, cold: bool) -> bool:
         """Return whether silence here is evidence (hard case ``blind_port``).
 
         :param cold: the peer was never heard as active since this agent started.
@@ -311,10 +318,10 @@ class PortEvidence:
         :param peer_at: when the peer was heard last, on any path.
         """
         latest = max(self.answered_at or float("-inf"), self.peer_heard_at or float("-inf"))
-        return self.heard_since is None and peer_at - latest > SILENT_BEFORE_S
+        return self.heard_since is None and peer_at - latest > DEAF_PORT_LEAD_S
 
     def reading(self, since: float, cold: bool, peer_at: float | None = None) -> Reading:
-        """Return what this port says, from the answers since ``since``.
+        """Return the probe result of this port, from the answers since ``since``.
 
         :param peer_at: when the peer was heard last, None: never.
         """
@@ -322,11 +329,11 @@ class PortEvidence:
             return Reading.NO_CARRIER
         if self.answered_at is not None and self.answered_at >= since:
             return Reading.ANSWERED
-        if not self.readable(cold) or self.not_asked_at >= since:
+        if not self.is_silence_evidence(cold) or self.probe_unsent_at >= since:
             return Reading.BLIND
         deaf = not cold and peer_at is not None and self.may_be_deaf(peer_at)
         return Reading.BLIND if deaf else Reading.SILENT
 
     def conflict(self, now: float) -> bool:
         """Return whether a MAC of neither gateway used the virtual IP lately."""
-        return self.conflict_at is not None and now - self.conflict_at <= CONFLICT_SHOWN_S
+        return self.conflict_at is not None and now - self.conflict_at <= MAX_CONFLICT_AGE_S

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .core import Core
 
 #: A failback has succeeded if the preferred gateway keeps the role this long, s.
-HELD_S = 24 * 3600.0
+STABLE_PERIOD_S = 24 * 3600.0
 #: The delay is not doubled beyond this, s.
 MAX_DELAY_S = 24 * 3600.0
 #: Lasting reasons against a failback. They are looked up with each heartbeat, so they are built once.
@@ -36,35 +36,36 @@ class Failback:
         self.blocked = ""
         #: consecutive failbacks that did not last
         self.failed = 0
-        self._well_since: float | None = None
+        self._healthy_since: float | None = None
         self._returned_at = -NEVER
 
-    def counts(self) -> bool:
+    def is_applicable(self) -> bool:
         """Return whether this gateway is active although the peer is preferred."""
         plan = self.core.plan
         return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
 
     def delay_s(self) -> float:
-        """Return how long the peer must be well now, s."""
+        """Return how long the peer must be healthy before a failback, s."""
         delay_s = self.core.plan.preferred_delay_s
         return max(delay_s, min(delay_s * 2.0**self.failed, MAX_DELAY_S))
 
     def left_s(self) -> float | None:
-        """Return how long until the role is handed back, s; None if that is not in sight."""
-        if not self.counts() or self._well_since is None:
+        """Return how long until the role is handed back, s; None if the timer is not running."""
+        if not self.is_applicable() or self._healthy_since is None:
             return None
-        return max(0.0, self._well_since + self.delay_s() - self.core.now)
+        return max(0.0, self._healthy_since + self.delay_s() - self.core.now)
 
-    def why_not(self) -> str:
+    def blocking_reason(self) -> str:
         """Return why the timer is not running; "" if it does."""
-        core, peer = self.core, self.core.peer
+        core = self.core
+        peer = self.core.peer
         if self.asked:
             return REQUESTED
         if self.blocked:
             return self.blocked
         if core.maintenance or (peer is not None and peer.maintenance):
             return IN_MAINTENANCE
-        if peer is None or core.peer_lost or not core.peer_fresh():
+        if peer is None or core.peer_lost or not core.is_peer_fresh():
             return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
         if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
             return Sentence("the roles are still changing")
@@ -74,43 +75,46 @@ class Failback:
                 peer=core.plan.peer_name,
                 causes=tables.in_words(causes, core.plan),
             )
-        if core.plan.data and not (core.data.confirms() if core.plan.synchronous else core.data.caught_up):
+        if core.plan.data and not (core.data.commits_wait_for_peer() if core.plan.synchronous else core.data.caught_up):
             return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
         return ""
 
     def step(self) -> None:
-        """With each heartbeat: count, and hand over when the time is over."""
+        """Run the timer with each heartbeat, and hand over when the delay has passed."""
         core = self.core
-        if not self.counts() or self.why_not():
-            self._well_since = None
-        elif self._well_since is None:
-            self._well_since = core.now
+        if not self.is_applicable() or self.blocking_reason():
+            self._healthy_since = None
+        elif self._healthy_since is None:
+            self._healthy_since = core.now
         elif self.left_s() == 0 and core.active.handover is None:
-            self._well_since = None
+            self._healthy_since = None
             core.active.begin_handover(HandoverReason.PREFERRED)
 
-    def granted(self) -> None:
-        """The preferred gateway takes over again."""
+    def on_granted(self) -> None:
+        """Record the time of a failback."""
         self._returned_at = self.core.now
 
-    def refused(self) -> None:
+    def on_refused(self) -> None:
         """Count a failback that the peer refused."""
         self.failed += 1
 
-    def begin(self, motive: HandoverReason | None) -> None:
-        """A term begins here.
+    def on_term_started(self, motive: HandoverReason | None) -> None:
+        """Update the failback state when this gateway becomes active.
 
         :param motive: why the role was handed over; None: it was taken.
         """
         self.asked = motive is HandoverReason.REQUEST
-        self._well_since = None
-        held_s = self.core.now - self._returned_at
+        self._healthy_since = None
+        lasted_s = self.core.now - self._returned_at
         self._returned_at = -NEVER
-        if held_s > HELD_S:
+        if lasted_s > STABLE_PERIOD_S:
             self.failed = 0
         elif not self.asked:
             self.failed += 1
 
-    def changed(self) -> None:
+    def on_setting_changed(self) -> None:
         """Reset after a change of the setting."""
-        self.asked, self.failed, self._well_since, self._returned_at = False, 0, None, -NEVER
+        self.asked = False
+        self.failed = 0
+        self._healthy_since = None
+        self._returned_at = -NEVER

@@ -12,13 +12,13 @@ BETTER_AFTER_S = 5.0
 #: PostgreSQL is restarted by every upgrade of it. It moves the role only if it is away for this long, s.
 DATABASE_AWAY_S = 10.0
 #: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
-MOVE_WAIT_S = 60.0
-MAX_MOVE_WAIT_S = 3600.0
+MIN_FAILOVER_INTERVAL_S = 60.0
+MAX_FAILOVER_INTERVAL_S = 3600.0
 
 
 @dataclass
 class Health:
-    """The causes of ill health of this gateway."""
+    """The current health faults of this gateway."""
 
     causes: set[Cause] = field(default_factory=set)
     _good_since: dict[Cause, float] = field(default_factory=dict)
@@ -35,15 +35,15 @@ class Health:
             self.causes.discard(cause)
             self._good_since.pop(cause)
 
-    def recovering(self, cause: Cause) -> bool:
+    def is_recovering(self, cause: Cause) -> bool:
         """Return whether a cause counts only because it has not been gone for long enough."""
         return cause in self._good_since
 
-    def restarting(self, now: float) -> frozenset[Cause]:
+    def restarting_causes(self, now: float) -> frozenset[Cause]:
         """Return the causes to ignore as a possible restart: the database has just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
         lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_AWAY_S
-        return frozenset({cause} & self.causes if lately or self.recovering(cause) else ())
+        return frozenset({cause} & self.causes if lately or self.is_recovering(cause) else ())
 
     def forget(self, kinds: Collection[CauseKind]) -> None:
         """Drop causes whose meaning has changed. Those that still apply are reported again."""
@@ -63,22 +63,24 @@ class FailoverDamping:
     uncured: frozenset[Cause] = frozenset()
     _uncured_until: float = float("-inf")
 
-    def moved(self, now: float, causes: frozenset[Cause]) -> None:
+    def record_failover(self, now: float, causes: frozenset[Cause]) -> None:
         """Record a health failover, on both gateways. ``causes`` are those of the formerly active one."""
-        if now - self.not_before > MAX_MOVE_WAIT_S:
+        if now - self.not_before > MAX_FAILOVER_INTERVAL_S:
             self.wait_s = 0.0
-        self.wait_s = min(max(MOVE_WAIT_S, self.wait_s * 2), MAX_MOVE_WAIT_S)
+        self.wait_s = min(max(MIN_FAILOVER_INTERVAL_S, self.wait_s * 2), MAX_FAILOVER_INTERVAL_S)
         self.not_before = now + self.wait_s
-        self._last = _gravity(causes)
+        self._last = _max_weight(causes)
         self.uncured = common_causes(causes)
-        self._uncured_until = self.not_before if self.wait_s < MAX_MOVE_WAIT_S else float("inf")
+        self._uncured_until = self.not_before if self.wait_s < MAX_FAILOVER_INTERVAL_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
         """Reset after an operator's failover. The causes present at that time do not move the role back."""
-        self.wait_s, self.not_before = 0.0, float("-inf")
-        self.uncured, self._uncured_until = common_causes(causes), float("inf")
+        self.wait_s = 0.0
+        self.not_before = float("-inf")
+        self.uncured = common_causes(causes)
+        self._uncured_until = float("inf")
 
-    def blocked(self, now: float) -> frozenset[Cause]:
+    def blocked_causes(self, now: float) -> frozenset[Cause]:
         """Return the causes for which the role does not move now.
 
         An unseen address is retried on the peer, because guests have no gateway meanwhile. An address that both kernels
@@ -90,7 +92,7 @@ class FailoverDamping:
 
     def allows(self, now: float, causes: Collection[Cause] = ()) -> bool:
         """Return whether the role may move for these causes now."""
-        return now >= self.not_before or _gravity(causes) > self._last
+        return now >= self.not_before or _max_weight(causes) > self._last
 
 
 def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
@@ -102,6 +104,6 @@ def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
     return frozenset(cause for cause in causes if cause.kind in kinds)
 
 
-def _gravity(causes: Collection[Cause]) -> int:
+def _max_weight(causes: Collection[Cause]) -> int:
     """Return the weight of the gravest cause. One cable may be the reason of several."""
     return max((WEIGHTS[cause.kind] for cause in causes), default=0)

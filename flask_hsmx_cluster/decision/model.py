@@ -51,7 +51,7 @@ class Phase(IntEnum):
 
     LISTENING = 1  #: just started: listens before its first claim
     FOLLOWING = 2  #: passive, hears the active
-    SUSPECTING = 3  #: all paths silent, a probe round of probes is under way
+    SUSPECTING = 3  #: all paths silent, a probe round is under way
     HOLDING = 4  #: heartbeats are gone, but the peer's kernel still answers on the virtual IP
     WAITING = 5  #: would claim, but a gate (blind port, maintenance, references) postpones it
     LEADING = 6  #: active
@@ -85,7 +85,7 @@ class ArbiterUse(IntEnum):
     """Whether a gateway asks an arbiter when it does not hear the peer."""
 
     NONE = 0
-    ASKED = 1  #: if it does not answer, as without one
+    ASKED = 1  #: if it does not answer, gateways decide as if there were none
     REQUIRED = 2  #: if it does not answer, nobody serves
 
 
@@ -98,7 +98,7 @@ class ArbiterReply(IntEnum):
 
 
 class CauseKind(IntEnum):
-    """Kinds of ill health. Higher :data:`WEIGHTS` weigh more."""
+    """Kinds of health faults. Higher :data:`WEIGHTS` weigh more."""
 
     NO_CARRIER = 1
     UNSEEN = 2  #: the peer hears strangers on the port, but not our virtual IP
@@ -128,7 +128,7 @@ WEIGHTS = {
 
 
 class Cause(NamedTuple):
-    """One reason for ill health; ``port`` is the index of the virtual-IP port, or check, concerned, or 0."""
+    """One health fault; ``port`` is the index of the virtual-IP port, or check, concerned, or 0."""
 
     kind: CauseKind
     port: int = 0
@@ -176,7 +176,7 @@ class PortReport(NamedTuple):
     mute: bool = False
 
 
-class PortFacts(Protocol):
+class PortInfo(Protocol):
     """The part of a :class:`PortReport` that the agent knows, and the decision core only passes on."""
 
     mac: bytes

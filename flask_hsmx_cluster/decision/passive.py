@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..sentence import Sentence
 from . import reasons, tables
-from .active import MAX_HANDOVER_S
+from .active import HANDOVER_TIMEOUT_S
 from .events import HandoverEnded, Send, TakeOverRequested
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
 from .model import (
@@ -23,7 +23,7 @@ from .model import (
     Role,
     Term,
 )
-from .tables import Standing, Verdict
+from .tables import TieBreakInfo, Verdict
 
 if TYPE_CHECKING:
     from .core import Core
@@ -38,23 +38,26 @@ WAIT_PROBES_PER_S = 5
 #: Probe interval while the peer's kernel is about to end the lease, s.
 EXPIRY_PROBE_INTERVAL_S = 0.045
 #: Most leases are gone this long after their end, s. Probing then slows down, to stay below 50 frames a second.
-OVERDUE_S, OVERDUE_PROBE_INTERVAL_S = 0.55, 0.075
+OVERDUE_S = 0.55
+OVERDUE_PROBE_INTERVAL_S = 0.075
 #: An address that answered this shortly before a hold counts as seen in it, s.
-SEEN_BEFORE_S = 1.0
+HOLD_LOOKBACK_S = 1.0
 #: Probe interval while the peer's machine may only be stalled, s.
 STALL_PROBE_INTERVAL_S = 0.2
 #: Bounds of the wait for the answer to a round's last probe, s.
-MIN_TAIL_S, MAX_TAIL_S = 0.005, 0.1
-#: Without any sign of the peer for this many leases, gates open (hard case ``gates``).
+MIN_LAST_PROBE_TIMEOUT_S = 0.005
+MAX_LAST_PROBE_TIMEOUT_S = 0.1
+#: After this many leases without a sign of the peer, maintenance or a blind port no longer blocks a claim
+#: (hard case ``gates``).
 GATE_LEASES = 3
 #: Wait for the winner of a tie between two passive gateways, s. Its kernel may refuse the addresses.
 TIE_TIMEOUT_S = 2.0
 #: A probe round that is evaluated this late is repeated, s: our own port may have recovered meanwhile.
-ANSWERS_STALE_S = 0.1
+MAX_EVALUATION_DELAY_S = 0.1
 #: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
 ARP_ALONE_LEASES = 2
-FORGEABLE = Sentence("the virtual IP answered for two leases, but no authenticated heartbeat arrived")
-CLONE_WORDS = Sentence("another machine with this gateway's identity is running and could also take over")
+ONLY_ARP_REASON = Sentence("the virtual IP answered for two leases, but no authenticated heartbeat arrived")
+CLONE_REASON = Sentence("another machine with this gateway's identity is running and could also take over")
 
 
 @dataclass
@@ -73,7 +76,7 @@ class ProbeRound:
 
 @dataclass
 class LeaseWait:
-    """The peer's heartbeats are gone, its kernel still answers."""
+    """A hold: the peer's heartbeats have stopped, but its kernel still answers for the addresses."""
 
     since: float
     expiry: float
@@ -100,7 +103,7 @@ class Passive:
         self.peer_passive_since: float | None = None
         self.granted: Heartbeat | None = None
         self.yield_until = self.ready_until = self.wait_until = -NEVER
-        self.ask_listener_at = -NEVER  #: when a listening peer's kernel is probed again
+        self.probe_listener_at = -NEVER  #: when a listening peer's kernel is probed again
         self.wait_logged = False  #: the current wait is in the event log
         self.settled = False  #: its start-up delay is over, or it has been active
 
@@ -114,12 +117,12 @@ class Passive:
         if self.hold:
             return self.hold.next_probe
         if core.phase is Phase.LISTENING:
-            return min(self.next_probe, self.hold_ends())
+            return min(self.next_probe, self.listening_ends_at())
         if core.plan.peer and core.peer_at is not None and core.phase is Phase.FOLLOWING:
             return min(self.next_probe, core.peer_at + core.plan.timing.suspect_s)
         return self.next_probe
 
-    def hold_ends(self) -> float:
+    def listening_ends_at(self) -> float:
         """Return when this gateway has listened long enough, boot time in s; NEVER if only the peer ends it.
 
         A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
@@ -137,10 +140,10 @@ class Passive:
             and core.start.followed
             and core.behind
             and bool(core.plan.peer)
-            and not core.peer_fresh()
+            and not core.is_peer_fresh()
         )
 
-    def heard(self, beat: Heartbeat) -> None:
+    def on_heartbeat(self, beat: Heartbeat) -> None:
         core = self.core
         if beat.role is Role.ACTIVE:
             self.granted = None
@@ -163,15 +166,15 @@ class Passive:
         elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
             self.begin_probing(Sentence("it announced that its agent was stopping"), sure=True)
 
-    def _take(self, grant: Heartbeat) -> None:
+    def _accept_grant(self, grant: Heartbeat) -> None:
         core = self.core
         self.granted = None
         if grant.motive is HandoverReason.HEALTH:
-            core.damping.moved(core.now, grant.causes)
+            core.damping.record_failover(core.now, grant.causes)
         elif grant.motive is not HandoverReason.PREFERRED:
             core.damping.release(grant.causes)
         core.claim(
-            tables.granted_in_words(grant, core.plan),
+            tables.describe_grant(grant, core.plan),
             (
                 Sentence(
                     "%(peer)s released the virtual IPs and ended term %(term)s",
@@ -191,7 +194,7 @@ class Passive:
     def _answer_offer(self, beat: Heartbeat) -> None:
         core = self.core
         if beat.motive is HandoverReason.RESTART:  # it is not asked to take over, but to wait
-            core.do(Send(MessageType.READY, motive=HandoverReason.RESTART))
+            core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
         reason = tables.why_not_ready(
             beat.motive,
@@ -202,18 +205,18 @@ class Passive:
             core.role,
             any(port.carrier for port in core.ports.values()),
         )
-        if core.clone_near():
+        if core.is_clone_alive():
             reason = Sentence("another machine uses its identity")
-        elif core.terms.used_up():
+        elif core.terms.is_exhausted():
             reason = Sentence("the term counter is exhausted")
         if not reason:
-            self.ready_until = core.now + MAX_HANDOVER_S
-        core.do(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
+            self.ready_until = core.now + HANDOVER_TIMEOUT_S
+        core.emit(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
 
     def step(self) -> None:
         core = self.core
         if self.granted:
-            self._take(self.granted)
+            self._accept_grant(self.granted)
             return
         if self.probing:
             self._probing_step(self.probing)
@@ -221,26 +224,27 @@ class Passive:
         if self.hold:
             self._hold_step(self.hold)
             return
-        if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.beats_now else 0):
+        if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.heartbeat_due else 0):
             self.next_probe = core.now + PROBE_INTERVAL_S
             if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
-            if core.now < self.hold_ends():
+            if core.now < self.listening_ends_at():
                 return
-            core.phase, self.settled = Phase.FOLLOWING, True
-            if not core.peer_fresh():
+            core.phase = Phase.FOLLOWING
+            self.settled = True
+            if not core.is_peer_fresh():
                 self.begin_probing(Sentence("no heartbeat arrived during the start-up delay"))
                 return
-        if not core.peer_fresh():
+        if not core.is_peer_fresh():
             if core.phase is Phase.WAITING and core.now < self.wait_until:
                 return
-            self.begin_probing(core.silence_words())
-        elif self._tie_is_ripe():
+            self.begin_probing(core.describe_silence())
+        elif self._is_tie_break_due():
             self._break_tie()
 
-    def _tie_is_ripe(self) -> bool:
-        """Two passives that hear each other, this one past its start-up delay, with nobody handing over."""
+    def _is_tie_break_due(self) -> bool:
+        """Return whether both gateways are passive and in contact, and no handover is in progress."""
         core = self.core
         if core.peer is None or core.peer.role is not Role.PASSIVE or self.peer_passive_since is None:
             return False
@@ -248,19 +252,19 @@ class Passive:
         settled = passive_s > 2 * core.plan.timing.interval_s and core.now >= self.yield_until
         only_the_other_refuses = REFUSED in core.peer.causes and REFUSED not in core.health.causes
         return (
-            (settled or (only_the_other_refuses and not core.terms.used_up()))
+            (settled or (only_the_other_refuses and not core.terms.is_exhausted()))
             and core.active.handover is None
-            and not core.clone_near()
+            and not core.is_clone_alive()
         )
 
     def _break_tie(self) -> None:
         core = self.core
         assert core.peer is not None
         causes = frozenset(core.health.causes)
-        mine = Standing(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
-        theirs = Standing.of(core.peer, core.plan.peer)
+        mine = TieBreakInfo(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
+        theirs = TieBreakInfo.of(core.peer, core.plan.peer)
         if core.peer.listening:
-            if core.now >= self.ask_listener_at and tables.goes_before_a_listener(mine, theirs):
+            if core.now >= self.probe_listener_at and tables.outranks_listening_peer(mine, theirs):
                 self.begin_probing(
                     Sentence("%(peer)s had restarted and was still in its start-up delay", peer=core.plan.peer_name),
                     sure=True,
@@ -270,7 +274,7 @@ class Passive:
         winner = tables.both_passive_winner(mine, theirs)
         assert self.peer_passive_since is not None
         waited_s = core.now - self.peer_passive_since
-        if winner == core.plan.node or waited_s > self.patience_s():
+        if winner == core.plan.node or waited_s > self.tie_timeout_s():
             core.claim(
                 Sentence("both gateways were passive, and it had priority")
                 if winner == core.plan.node
@@ -293,7 +297,7 @@ class Passive:
                 ),
             )
 
-    def patience_s(self) -> float:
+    def tie_timeout_s(self) -> float:
         """Return how long the loser of a tie waits for the winner to claim."""
         return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
 
@@ -308,42 +312,45 @@ class Passive:
         core = self.core
         if probing.waits or core.now < probing.next_at:
             return
-        questions = core.questions()
+        questions = core.required_probes()
         if probing.sent < questions:
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
             last = probing.sent == questions
-            probing.next_at = core.now + (self._tail_s() if last else core.plan.timing.probe_spacing_s)
+            probing.next_at = core.now + (self._last_probe_timeout_s() if last else core.plan.timing.probe_spacing_s)
         elif not probing.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
             probing.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
-        elif core.now > probing.next_at + ANSWERS_STALE_S and not probing.repeated:
+        elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
             self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
         else:
             self.probing = None
-            self._judge(probing)
+            self._evaluate_probes(probing)
 
-    def _tail_s(self) -> float:
-        """The last probe of a probe round is given twice the usual round trip of the slowest path, within bounds."""
+    def _last_probe_timeout_s(self) -> float:
+        """Return the timeout of a round's last probe: twice the usual round trip of the slowest path, within bounds."""
         slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
-        return min(max(2 * slowest, MIN_TAIL_S), MAX_TAIL_S)
+        return min(max(2 * slowest, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
 
-    def _judge(self, probing: ProbeRound) -> None:
-        core, timing = self.core, self.core.plan.timing
+    def _evaluate_probes(self, probing: ProbeRound) -> None:
+        core = self.core
+        timing = self.core.plan.timing
         if self.adopting is not None:
-            self._adopt(probing)
+            self._resume_term(probing)
             return
         if core.phase is Phase.LISTENING:
             return
-        cold = not core.peer_was_active
-        readings = {name: port.reading(probing.started, cold, core.peer_at) for name, port in core.ports.items()}
+        never_active = not core.peer_was_active
+        readings = {
+            name: port.reading(probing.started, never_active, core.peer_at) for name, port in core.ports.items()
+        }
         if probing.heard:
-            self._judge_listener(probing, readings)
+            self._evaluate_listening_peer(probing, readings)
             return
-        clone = core.clone_near()
+        clone = core.is_clone_alive()
         gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.causes
         silent_for = core.now - max(core.peer_at or core.began, core.began)
         no_sign = (
@@ -354,9 +361,11 @@ class Passive:
         verdict = tables.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
         barred = False
         if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
-            consent = core.arbiter.consents()
+            consent = core.arbiter.may_serve()
             if consent is None:  # judged again on the reply; after a slow reply the probes are repeated
-                self.probing, probing.waits, probing.repeated = probing, True, False
+                self.probing = probing
+                probing.waits = True
+                probing.repeated = False
                 return
             barred = not consent
         evidence = (
@@ -364,9 +373,9 @@ class Passive:
                 Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s", sent=probing.sent, name=name)
                 for name in core.paths
             ),
-            *(self._reading_words(name, reading, probing) for name, reading in readings.items()),
-            *((CLONE_WORDS,) if clone else ()),
-            *core.arbiter.in_words(),
+            *(self._describe_reading(name, reading, probing) for name, reading in readings.items()),
+            *((CLONE_REASON,) if clone else ()),
+            *core.arbiter.describe_reply(),
         )
         if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
             core.claim(
@@ -393,7 +402,7 @@ class Passive:
                 evidence,
             )
         elif verdict is Verdict.HOLD:
-            core.note(
+            core.log_event(
                 "hold",
                 "warning",
                 Sentence(
@@ -413,34 +422,35 @@ class Passive:
                     if barred
                     else Sentence("its failure is not confirmed yet")
                 )
-                core.note(
+                core.log_event(
                     "wait",
                     "warning",
                     Sentence("No heartbeats arrive from %(peer)s, but %(why)s", peer=core.plan.peer_name, why=why),
                     evidence,
                 )
             core.phase = Phase.WAITING
-            self.wait_until = probing.started + max(timing.lease_s / 4, core.questions() / WAIT_PROBES_PER_S)
-            if core.now < core.arbiter.not_before() < self.wait_until:
-                self.wait_until = core.arbiter.not_before()
+            self.wait_until = probing.started + max(timing.lease_s / 4, core.required_probes() / WAIT_PROBES_PER_S)
+            if core.now < core.arbiter.earliest_claim_at() < self.wait_until:
+                self.wait_until = core.arbiter.earliest_claim_at()
 
-    def _judge_listener(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
+    def _evaluate_listening_peer(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
         """Claim beside a listening peer, unless its kernel still holds the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
-        if tables.judge_silence(readings.values(), gated=False, clone=core.clone_near()) is Verdict.CLAIM:
-            evidence = tuple(self._reading_words(name, seen, probing) for name, seen in readings.items())
+        if tables.judge_silence(readings.values(), gated=False, clone=core.is_clone_alive()) is Verdict.CLAIM:
+            evidence = tuple(self._describe_reading(name, reading, probing) for name, reading in readings.items())
             core.claim(probing.reason, evidence)
         else:
-            self.ask_listener_at = core.now + TIE_TIMEOUT_S
+            self.probe_listener_at = core.now + TIE_TIMEOUT_S
 
-    def _adopt(self, probing: ProbeRound) -> None:
+    def _resume_term(self, probing: ProbeRound) -> None:
         core = self.core
-        term, self.adopting = self.adopting, None
+        term = self.adopting
+        self.adopting = None
         assert term is not None
         if (
             core.now < core.start.adopt_until
-            and core.arbiter.proven()
+            and core.arbiter.has_recent_proof()
             and not (
                 core.peer
                 and core.peer_at
@@ -456,7 +466,7 @@ class Passive:
         else:
             core.takeover.release()
 
-    def arbiter_answered(self) -> None:
+    def on_arbiter_reply(self) -> None:
         """Resume the probe round or hold that waited for the arbiter."""
         if self.probing:
             self.probing.waits = False
@@ -470,38 +480,42 @@ class Passive:
 
     def _hold_step(self, hold: LeaseWait) -> None:
         core = self.core
-        timing, questions = core.plan.timing, core.questions()
+        timing = core.plan.timing
+        questions = core.required_probes()
         if core.now < hold.next_probe:
             return
-        if core.restart.peer_gone():
+        if core.restart.has_peer_died():
             self.hold = None
             self.begin_probing(
                 Sentence("its links went down and the virtual IP fell silent while its agent was restarting")
             )
             return
         readable = [port for port in core.ports.values() if port.carrier]
-        may_claim = bool(readable) and not core.clone_near()
-        vouched = max(hold.since, core.restart.peer_until)  # its shutdown notice vouches for it until then
+        may_claim = bool(readable) and not core.is_clone_alive()
+        trusted_until = max(hold.since, core.restart.peer_until)  # its shutdown notice vouches for it until then
         grace_s = core.restart.peer_grace_s()
-        alone = core.now - vouched > max(ARP_ALONE_LEASES * timing.lease_s, grace_s) and self._arp_alone_is_not_enough()
-        if alone and may_claim and core.arbiter.consents():
+        alone = (
+            core.now - trusted_until > max(ARP_ALONE_LEASES * timing.lease_s, grace_s)
+            and self._are_arp_replies_suspect()
+        )
+        if alone and may_claim and core.arbiter.may_serve():
             self.hold = None
             # Not out_of_hold: a guest could undo every failover with forged answers.
             core.claim(
-                FORGEABLE,
+                ONLY_ARP_REASON,
                 (
                     Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
-                    *core.arbiter.in_words(),
+                    *core.arbiter.describe_reply(),
                 ),
             )
             return
         silent = all(port.unanswered >= questions for port in readable)
         # Silence shows the lease's end only on a port that saw an answer in this hold and has kept its carrier since.
-        seen = any(
-            (port.answered_at or -NEVER) > max(hold.since - SEEN_BEFORE_S, port.carrier_since) for port in readable
+        answered = any(
+            (port.answered_at or -NEVER) > max(hold.since - HOLD_LOOKBACK_S, port.carrier_since) for port in readable
         )
-        expired = core.now >= (hold.expiry if seen else hold.expiry + grace_s)
-        if expired and silent and may_claim and core.arbiter.consents():
+        expired = core.now >= (hold.expiry if answered else hold.expiry + grace_s)
+        if expired and silent and may_claim and core.arbiter.may_serve():
             since = max((port.answered_at or 0.0) for port in readable)
             self.hold = None
             restarted = core.restart.peer_until > hold.since
@@ -521,13 +535,13 @@ class Passive:
                         questions=questions,
                         ms=f"{(core.now - since) * 1000:.0f}",
                     ),
-                    *core.arbiter.in_words(),
+                    *core.arbiter.describe_reply(),
                 ),
                 out_of_hold=True,
             )
             return
         doubt = any(0 < port.unanswered < questions for port in readable)
-        every_s = timing.probe_spacing_s if doubt else self._hold_pace_s(hold)
+        every_s = timing.probe_spacing_s if doubt else self._hold_probe_interval_s(hold)
         if core.now < hold.probed_at + every_s:
             hold.next_probe = hold.probed_at + every_s
             return
@@ -535,14 +549,14 @@ class Passive:
         core.probe_addresses()
         hold.probed_at = core.now
         last = all(port.unanswered >= questions for port in readable)
-        hold.next_probe = core.now + (timing.probe_spacing_s if doubt and not last else self._tail_s())
+        hold.next_probe = core.now + (timing.probe_spacing_s if doubt and not last else self._last_probe_timeout_s())
         if core.now < hold.expiry:
             hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
 
     def take_over(self, event: TakeOverRequested) -> None:
         """Claim on an operator's request, although the peer may still be serving."""
         core = self.core
-        if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.clone_near():
+        if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.is_clone_alive():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
             core.claim(
                 Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
@@ -563,13 +577,13 @@ class Passive:
                     ),
                 ),
             )
-            core.do(HandoverEnded(True, "", 0.0))
-        elif core.clone_near():
-            core.do(
-                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_WORDS), 0.0)
+            core.emit(HandoverEnded(True, "", 0.0))
+        elif core.is_clone_alive():
+            core.emit(
+                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_REASON), 0.0)
             )
         else:
-            core.do(
+            core.emit(
                 HandoverEnded(
                     False,
                     Sentence(
@@ -580,13 +594,13 @@ class Passive:
                 )
             )
 
-    def _hold_pace_s(self, hold: LeaseWait) -> float:
+    def _hold_probe_interval_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
         if not 0 <= late_s < self.core.restart.peer_grace_s():
             return HOLD_PROBE_INTERVAL_S
         return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
 
-    def _arp_alone_is_not_enough(self) -> bool:
+    def _are_arp_replies_suspect(self) -> bool:
         """Return whether ARP answers are suspect: heartbeats used to work here, or the peer's MAC is unknown."""
         core = self.core
         heartbeats_had_worked = any(port.both_ways_at is not None for port in core.ports.values())
@@ -603,14 +617,14 @@ class Passive:
         if core.role is Role.PASSIVE and core.phase is not Phase.LISTENING:
             core.phase = Phase.FOLLOWING
 
-    def end_doubt(self, path: str) -> None:
+    def end_suspicion(self, path: str) -> None:
         """Any authenticated message ends a suspicion, a hold, and a wait."""
         core = self.core
         if self.probing and self.adopting is None and not self.probing.heard:
             self.probing = None
         if self.hold:
             self.hold = None
-            core.note(
+            core.log_event(
                 "hold_ended",
                 "info",
                 Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=core.plan.peer_name, path=path),
@@ -618,9 +632,10 @@ class Passive:
         if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
             core.phase = Phase.FOLLOWING
             core.reset_probe_counts()
-            self.wait_until, self.wait_logged = -NEVER, False
+            self.wait_until = -NEVER
+            self.wait_logged = False
 
-    def _reading_words(self, name: str, reading: Reading, probing: ProbeRound) -> str:
+    def _describe_reading(self, name: str, reading: Reading, probing: ProbeRound) -> str:
         core = self.core
         address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
         return {
@@ -637,7 +652,7 @@ class Passive:
             ),
         }[reading]
 
-    def unseen(self, port: PortEvidence) -> bool:
+    def is_address_unseen(self, port: PortEvidence) -> bool:
         """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
 
         A lossy network drops several probes in a row, but still passes heartbeats. If the peer hears this port, the
@@ -646,16 +661,17 @@ class Passive:
         if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
             return False
         core = self.core
-        index, reports = core.plan.ports.index(port.port), core.peer_ports()
+        index = core.plan.ports.index(port.port)
+        reports = core.peer_ports()
         heard_there = index < len(reports) and reports[index].peer_seen
         alive_here = port.peer_heard_at is not None and core.now - port.peer_heard_at < core.plan.timing.path_down_s
         return (
             core.role is Role.PASSIVE
             and core.peer is not None
             and core.peer.role is Role.ACTIVE
-            and core.peer_fresh()
+            and core.is_peer_fresh()
             and port.carrier
             and port.strangers(core.now)
-            and (not heard_there or port.hears_and_asked(core.now))
+            and (not heard_there or port.was_probed_since_traffic(core.now))
             and port.unanswered > (UNSEEN_PROBES_ALIVE if alive_here else UNSEEN_PROBES)
         )

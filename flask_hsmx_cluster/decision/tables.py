@@ -48,9 +48,9 @@ def judge_silence(
     :param clone: another machine with this gateway's identity is alive.
     :param no_sign: nothing was heard of the peer for so long that gates open.
     """
-    facts = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
+    observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
     for pattern, verdict in SILENCE_TABLE:
-        if all(want is None or want == fact for want, fact in zip(pattern, facts, strict=True)):
+        if all(want is None or want == observed for want, observed in zip(pattern, observations, strict=True)):
             return verdict
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
@@ -64,15 +64,15 @@ ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
 )
 
 
-def may_serve_alone(word: ArbiterReply, required: bool) -> bool:
+def may_serve_alone(reply: ArbiterReply, required: bool) -> bool:
     """Return whether the arbiter's reply lets a gateway serve without hearing its peer."""
-    for (said, want), may in ALONE_TABLE:
-        if said is word and want in (None, required):
-            return may
+    for (row_reply, want), allowed in ALONE_TABLE:
+        if row_reply is reply and want in (None, required):
+            return allowed
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
 
-def reply_in_words(reply: ArbiterReply, peer: str) -> str:
+def describe_arbiter_reply(reply: ArbiterReply, peer: str) -> str:
     """Return the arbiter's reply as evidence."""
     return {
         ArbiterReply.GRANTED: Sentence("the arbiter allowed this gateway to serve"),
@@ -82,7 +82,7 @@ def reply_in_words(reply: ArbiterReply, peer: str) -> str:
 
 
 def weight(causes: Collection[Cause]) -> int:
-    """Return how ill these causes make a gateway; 0 is healthy."""
+    """Return the total severity of these faults; 0 is healthy."""
     return sum(WEIGHTS[cause.kind] for cause in causes)
 
 
@@ -92,8 +92,8 @@ def healthier(mine: frozenset[Cause], theirs: frozenset[Cause]) -> bool:
 
 
 @dataclass(frozen=True)
-class Standing:
-    """The facts that break a tie between two active or two passive gateways."""
+class TieBreakInfo:
+    """The values that break a tie between two active or two passive gateways."""
 
     served: bool
     term: Term
@@ -103,12 +103,13 @@ class Standing:
     maintenance: bool = False
 
     @classmethod
-    def of(cls, beat: Heartbeat, node: str) -> Standing:
+    def of(cls, beat: Heartbeat, node: str) -> TieBreakInfo:
         return cls(beat.served, beat.term, beat.position, beat.causes, node, beat.maintenance)
 
 
 #: The accepted probability that silence is random loss, and the maximum number of probes.
-BY_CHANCE, MAX_QUESTIONS = 1e-5, 10
+MAX_FALSE_SILENCE_PROBABILITY = 1e-5
+MAX_PROBES = 10
 
 
 def questions(lost: float, least: int) -> int:
@@ -117,34 +118,35 @@ def questions(lost: float, least: int) -> int:
     :param lost: the share of frames lost in each direction.
     :param least: the number without loss.
     """
-    count, unanswered = least, 1 - (1 - lost) ** 2
-    while unanswered**count > BY_CHANCE and count < MAX_QUESTIONS:
+    count = least
+    unanswered = 1 - (1 - lost) ** 2
+    while unanswered**count > MAX_FALSE_SILENCE_PROBABILITY and count < MAX_PROBES:
         count += 1
     return count
 
 
-def both_active_winner(mine: Standing, theirs: Standing) -> str:
+def both_active_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     """Return the node that stays active. Criteria in order: served guests, term, data position, health, node id."""
 
-    def rank(gateway: Standing) -> tuple[bool, int, int, int, str]:
+    def rank(gateway: TieBreakInfo) -> tuple[bool, int, int, int, str]:
         return (gateway.served, gateway.term.counter, gateway.position, -weight(gateway.causes), gateway.node)
 
     return max(mine, theirs, key=rank).node
 
 
-def both_passive_winner(mine: Standing, theirs: Standing) -> str:
+def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     """Return the node that claims when two passives hear each other.
 
     Criteria in order: kernel accepts the addresses, not in maintenance, health, data position, term, node id.
     """
 
-    def rank(gateway: Standing) -> tuple[tuple[bool, bool, int, int], int, str]:
+    def rank(gateway: TieBreakInfo) -> tuple[tuple[bool, bool, int, int], int, str]:
         return (_fitness(gateway), gateway.term.counter, gateway.node)
 
     return max(mine, theirs, key=rank).node
 
 
-def goes_before_a_listener(mine: Standing, theirs: Standing) -> bool:
+def outranks_listening_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
     """Return whether a passive gateway claims although the peer, which has just started, listens still.
 
     A listening peer cannot claim yet, so waiting prolongs the outage. Only a fitter peer is waited for.
@@ -152,7 +154,7 @@ def goes_before_a_listener(mine: Standing, theirs: Standing) -> bool:
     return _fitness(mine) >= _fitness(theirs)
 
 
-def _fitness(gateway: Standing) -> tuple[bool, bool, int, int]:
+def _fitness(gateway: TieBreakInfo) -> tuple[bool, bool, int, int]:
     return (REFUSED not in gateway.causes, not gateway.maintenance, -weight(gateway.causes), gateway.position)
 
 
@@ -184,7 +186,7 @@ def why_not_ready(
     return Sentence("it is less healthy: %(causes)s", causes=in_words(mine - theirs)) if healthier(mine, theirs) else ""
 
 
-def _cause_in_words(kind: CauseKind, name: str) -> str:
+def _describe_cause(kind: CauseKind, name: str) -> str:
     """Return a fault without a tense: it describes the present health as well as a past failover."""
     return {
         CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
@@ -201,7 +203,7 @@ def _cause_in_words(kind: CauseKind, name: str) -> str:
 
 
 def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
-    """Return causes as a person reads them.
+    """Return faults as text for people.
 
     :param plan: has the names of ports and checks.
     """
@@ -210,12 +212,12 @@ def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
-        return _cause_in_words(cause.kind, names[cause.port] if cause.port < len(names) else number)
+        return _describe_cause(cause.kind, names[cause.port] if cause.port < len(names) else number)
 
     return joined(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 
 
-def granted_in_words(grant: Heartbeat, plan: Plan) -> str:
+def describe_grant(grant: Heartbeat, plan: Plan) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     peer = plan.peer_name
     if grant.motive is HandoverReason.HEALTH and grant.causes:

@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from .core import Core
 
 #: Timeouts of the steps, s.
-MAX_PROMOTE_S = 0.1
-MAX_YIELD_S = 0.2
-MAX_SERVICES_S = 1.0
+PROMOTE_TIMEOUT_S = 0.1
+YIELD_TIMEOUT_S = 0.2
+SERVICES_TIMEOUT_S = 1.0
 #: Terms reserved on disk at a time, and the remainder at which more are reserved.
 TERM_BLOCK = 10
 TERMS_LOW = 5
@@ -43,11 +43,13 @@ class Takeover:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        self.state, self.timeout_at = State.IDLE, NEVER
+        self.state = State.IDLE
+        self.timeout_at = NEVER
         self._peer_released = self._services_retired = False
 
     def _enter(self, state: State, timeout_s: float = NEVER) -> None:
-        self.state, self.timeout_at = state, self.core.now + timeout_s
+        self.state = state
+        self.timeout_at = self.core.now + timeout_s
 
     # Taking over ----------------------------------------------------------------------------------------
 
@@ -55,8 +57,8 @@ class Takeover:
         """Begin with the database. ``peer_released``: the peer's active-only services have certainly stopped."""
         self._peer_released = peer_released
         if self.core.plan.data:
-            self._enter(State.PROMOTING_DATABASE, MAX_PROMOTE_S)
-            self.core.do(events.PromoteData(self.core.term))
+            self._enter(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
+            self.core.emit(events.PromoteData(self.core.term))
         else:
             self._prepare_services()
 
@@ -64,7 +66,7 @@ class Takeover:
         core = self.core
         if core.plan.services and core.term != core.start.adopt:  # adopted addresses are still leased: do not wait
             self._enter(State.PREPARING_SERVICES, self.services_timeout_s())
-            core.do(events.PrepareServices(core.term))
+            core.emit(events.PrepareServices(core.term))
         else:
             self._claim_addresses()
 
@@ -72,7 +74,7 @@ class Takeover:
         core = self.core
         self._enter(State.IDLE)
         core.active.start_renewing()
-        core.do(events.Claim(core.term, self._peer_released or core.term == core.start.adopt))
+        core.emit(events.Claim(core.term, self._peer_released or core.term == core.start.adopt))
 
     # Handing over ---------------------------------------------------------------------------------------
 
@@ -83,15 +85,15 @@ class Takeover:
         if self.core.plan.services:
             self._services_retired = True
             self._enter(State.RETIRING_SERVICES, self.services_timeout_s())
-            self.core.do(events.RetireServices(why))
+            self.core.emit(events.RetireServices(why))
         else:
             self._yield_database()
 
     def _yield_database(self) -> None:
         if self.core.data.writable:
             self.core.data.writable = False
-            self._enter(State.YIELDING_DATABASE, MAX_YIELD_S)
-            self.core.do(events.YieldData(bulk=self._is_planned()))
+            self._enter(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
+            self.core.emit(events.YieldData(bulk=self._is_planned()))
         else:
             self._finish_handover(True, "")
 
@@ -109,10 +111,10 @@ class Takeover:
         """Release the addresses and demote the database, from any state."""
         self._enter(State.IDLE)
         self._services_retired = False
-        self.core.do(events.Release())
+        self.core.emit(events.Release())
         self.core.data.reset()
         if self.core.plan.data:
-            self.core.do(events.DemoteData())
+            self.core.emit(events.DemoteData())
 
     def roll_back(self) -> None:
         """Take services and database back after a failed handover. Their pending answers no longer count."""
@@ -122,19 +124,19 @@ class Takeover:
             self._enter(State.IDLE)
         if self._services_retired:
             self._services_retired = False
-            core.do(events.KeepServices())
+            core.emit(events.KeepServices())
         if promote:
-            core.do(events.PromoteData(core.term))
+            core.emit(events.PromoteData(core.term))
 
     # Answers and timeouts -------------------------------------------------------------------------------
 
-    def database_promoted(self, event: events.DataPromoted) -> None:
+    def on_database_promoted(self, event: events.DataPromoted) -> None:
         """Record the result, even a late one. The takeover continues after a failure, too."""
         core = self.core
         if event.ok:
-            core.data.writable = core.term == event.term and core.leading()
+            core.data.writable = core.term == event.term and core.is_active()
             if core.data.writable and core.behind:
-                core.note(
+                core.log_event(
                     "data_stale",
                     "critical" if core.plan.synchronous else "warning",
                     Sentence("This gateway's data may be older than %(peer)s's", peer=core.plan.peer_name),
@@ -146,7 +148,7 @@ class Takeover:
                     ),
                 )
         else:
-            core.note(
+            core.log_event(
                 "data_not_writable",
                 "critical",
                 Sentence("The database could not be made writable: %(text)s", text=event.text),
@@ -154,31 +156,33 @@ class Takeover:
         if self.state is State.PROMOTING_DATABASE and event.term == core.term:
             self._prepare_services()
 
-    def services_ready(self, event: events.ServicesReady) -> None:
+    def on_services_ready(self, event: events.ServicesReady) -> None:
         if self.state is State.PREPARING_SERVICES and not event.retired and event.term == self.core.term:
             self._claim_addresses()
         elif self.state is State.RETIRING_SERVICES and event.retired:
             self._yield_database()
 
-    def database_yielded(self, event: events.DataYielded) -> None:
+    def on_database_yielded(self, event: events.DataYielded) -> None:
         if self.yielding:
             self.core.data.synchronous = False
             self._finish_handover(event.ok, event.text)
 
-    def timed_out(self) -> None:
-        """Go on without the worker's answer."""
+    def on_timeout(self) -> None:
+        """Continue without the worker's answer."""
         core = self.core
         if self.state is State.PROMOTING_DATABASE:
-            core.note(
+            core.log_event(
                 "data_late",
                 "warning",
                 Sentence("The takeover continued before the database was ready"),
-                (Sentence("waited %(ms)s ms", ms=f"{MAX_PROMOTE_S * 1000:.0f}"),),
+                (Sentence("waited %(ms)s ms", ms=f"{PROMOTE_TIMEOUT_S * 1000:.0f}"),),
             )
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
-            self.database_yielded(
-                events.DataYielded(False, Sentence("no confirmation within %(ms)s ms", ms=f"{MAX_YIELD_S * 1000:.0f}")),
+            self.on_database_yielded(
+                events.DataYielded(
+                    False, Sentence("no confirmation within %(ms)s ms", ms=f"{YIELD_TIMEOUT_S * 1000:.0f}")
+                ),
             )
         else:
             retiring = self.state is State.RETIRING_SERVICES
@@ -187,17 +191,17 @@ class Takeover:
                 if retiring
                 else Sentence("The takeover continued before services and hooks were ready")
             )
-            core.note(
+            core.log_event(
                 "services_late",
                 "warning",
                 text,
                 (Sentence("waited %(seconds)s s", seconds=f"{self.services_timeout_s():.1f}"),),
             )
-            self.services_ready(events.ServicesReady(core.term, retiring))
+            self.on_services_ready(events.ServicesReady(core.term, retiring))
 
     def services_timeout_s(self) -> float:
         """Return at most half a lease: the write lease is already granted, and must outlast the wait."""
-        return min(MAX_SERVICES_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
+        return min(SERVICES_TIMEOUT_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
 
     @property
     def yielding(self) -> bool:
@@ -216,19 +220,19 @@ class Terms:
         self._next = core.start.next_term
         self._reserved_to = self._reserving = core.start.reserved_to
 
-    def used_up(self) -> bool:
+    def is_exhausted(self) -> bool:
         """Return whether the counter is exhausted. It is never reset within a cluster."""
         return self._next > MAX_TERM
 
-    def take(self) -> Term:
+    def allocate(self) -> Term:
         """Return the next term and mark it as used."""
         self._next += 1
         return Term(self._next - 1, self.core.plan.node)
 
-    def on_disk(self, term: Term) -> bool:
+    def is_reserved(self, term: Term) -> bool:
         return term.counter <= self._reserved_to
 
-    def watch(self, term: Term) -> None:
+    def observe(self, term: Term) -> None:
         """Stay above every counter seen, and reserve more when few are left.
 
         A peer reports no term after a power cut, but the next term must still follow its last one.
@@ -236,7 +240,7 @@ class Terms:
         self._next = max(self._next, term.counter + 1)
         if self._next + TERMS_LOW > self._reserving and self._reserving < MAX_TERM:
             self._reserving = min(self._next + TERM_BLOCK, MAX_TERM)
-            self.core.do(events.ReserveTerms(self._reserving))
+            self.core.emit(events.ReserveTerms(self._reserving))
 
-    def reserved(self, event: events.TermsReserved) -> None:
+    def on_reserved(self, event: events.TermsReserved) -> None:
         self._reserved_to = max(self._reserved_to, event.upto)

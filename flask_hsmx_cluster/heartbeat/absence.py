@@ -1,7 +1,7 @@
 """Notices that this gateway serves again after an absence, during which the peer may have served unseen.
 
-Only the peer can say whether it did. The doubt needs no disk: every boot begins with it. Shared memory carries it, or
-its lack, across a restart of the agent.
+Only the peer can say whether it did. Every boot counts as an absence, so nothing is stored on disk. Shared memory
+carries the state across a restart of the agent.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAX_PAUSE_S = 60.0
 
 @dataclass(frozen=True)
 class _Record:
-    """What one agent leaves to the next.
+    """The state that survives a restart of the agent.
 
     :param in_doubt: the peer may have served, and has not been heard since.
     :param alone_at: boot time, s, at which this gateway last served beside a silent peer.
@@ -52,22 +52,22 @@ class AbsenceTracker:
         self._term: Term | None = None  # in which this gateway served last, unless it has followed the peer since
 
     def begin(self, start: Start, now: float) -> None:
-        """Judge the time before this agent's start."""
-        self._record = self._recall()
+        """Decide whether the time before this agent's start was an absence."""
+        self._record = self._load()
         self._term = start.adopt
         uninterrupted = start.claim or start.adopt is not None or self._paused_briefly(now)
-        self._remember(self._record.in_doubt or not uninterrupted, self._record.alone_at)
+        self._store(self._record.in_doubt or not uninterrupted, self._record.alone_at)
 
     def tick(self, core: Core, now: float) -> None:
         active = core.role is Role.ACTIVE
-        if not core.plan.peer or core.peer_fresh():
+        if not core.plan.peer or core.is_peer_fresh():
             self._term = core.term if active else None
-            self._remember(in_doubt=False, alone_at=None)
+            self._store(in_doubt=False, alone_at=None)
         elif active:
-            # A new term: it stood still, was cut off, or its addresses expired before the agent was back.
+            # A new term: it stalled, was cut off, or its addresses expired before the agent was back.
             interrupted = self._term not in (None, core.term) and not self._paused_briefly(now)
             self._term = core.term
-            self._remember(self._record.in_doubt or interrupted, now)
+            self._store(self._record.in_doubt or interrupted, now)
 
     def alarms(self, core: Core) -> Iterator[Alarm]:
         """Yield the alarm, unless the core raises it because it knows that its data is behind."""
@@ -90,14 +90,14 @@ class AbsenceTracker:
     def _paused_briefly(self, now: float) -> bool:
         return self._record.alone_at is not None and now - self._record.alone_at < MAX_PAUSE_S
 
-    def _recall(self) -> _Record:
+    def _load(self) -> _Record:
         with contextlib.suppress(OSError, ValueError, RecursionError):
             record = values.read(_Record, json.loads(self._path.read_bytes()))
             if record.boot_id == self._boot_id:
                 return record
         return _Record(self._boot_id)
 
-    def _remember(self, in_doubt: bool, alone_at: float | None) -> None:
+    def _store(self, in_doubt: bool, alone_at: float | None) -> None:
         if (in_doubt, alone_at) == (self._record.in_doubt, self._record.alone_at):
             return
         self._record = _Record(self._boot_id, in_doubt, alone_at)

@@ -1,4 +1,4 @@
-"""Gratuitous ARP and neighbour advertisements for shared addresses: built once, sent in portions."""
+"""Gratuitous ARP and neighbour advertisements for shared addresses: built once, sent in batches."""
 
 from __future__ import annotations
 
@@ -13,14 +13,13 @@ from ..linux.ports import Port, forwards
 from . import topology
 from .topology import Membership
 
-#: Frames of a portion, and the time between two portions, s: after a take-over (a portion takes 2 ms), and for
-#: repetitions.
-AT_ONCE = 250
-AT_ONCE_S = 0.001
-AGAIN = 20
-AGAIN_S = 0.02
-#: A full queue is asked again after this time, s.
-FULL_S = 0.005
+#: Frames per batch, and the interval between batches, s: after a takeover (a batch takes 2 ms), and for repetitions.
+BATCH_SIZE = 250
+BATCH_INTERVAL_S = 0.001
+REPEAT_BATCH_SIZE = 20
+REPEAT_BATCH_INTERVAL_S = 0.02
+#: Retry interval while the send queue is full, s.
+QUEUE_FULL_RETRY_S = 0.005
 
 
 @dataclass(frozen=True)
@@ -39,8 +38,8 @@ class PortFrames:
     aliases: list[Frames] = field(default_factory=list)
 
 
-class FrameBook:
-    """Builds frames and remembers them. Building takes 0.5 s and more, so never on the loop's thread."""
+class FrameCache:
+    """Builds and caches frames. Building takes 0.5 s or more, so it never runs on the loop's thread."""
 
     def __init__(self) -> None:
         self._known: dict[FrameRequest, Frames] = {}
@@ -62,31 +61,31 @@ class FrameBook:
         """
         by_port = topology.shared_by_port(membership.settings)
         watched = topology.watched_of(membership.settings)
-        asked = topology.asked_of(membership.settings, ports)
-        wanted: dict[str, tuple[list[FrameRequest], ...]] = {}
-        for name in {**by_port, **asked}:
+        references_by_port = topology.reference_addresses(membership.settings, ports)
+        requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
+        for name in {**by_port, **references_by_port}:
             if name not in ports:
                 continue
-            ask = _Requests(membership, ports[name])
-            few = [ask.frames(shared) for shared in by_port.get(name, ()) if not shared.alias]
-            many = [ask.frames(shared) for shared in by_port.get(name, ()) if shared.alias]
-            probes = [ask.frames(shared) for shared in watched.get(name, ())]
-            references = [FrameRequest(address, ports[name].mac) for address in asked.get(name, ())]
-            wanted[name] = (few, probes, references, many)
-        self.frames([request for groups in wanted.values() for group in groups for request in group])
+            factory = _FrameRequestFactory(membership, ports[name])
+            addresses = [factory.frames(shared) for shared in by_port.get(name, ()) if not shared.alias]
+            aliases = [factory.frames(shared) for shared in by_port.get(name, ()) if shared.alias]
+            probes = [factory.frames(shared) for shared in watched.get(name, ())]
+            references = [FrameRequest(address, ports[name].mac) for address in references_by_port.get(name, ())]
+            requests_by_port[name] = (addresses, probes, references, aliases)
+        self.frames([request for groups in requests_by_port.values() for group in groups for request in group])
         return {
             name: PortFrames(
-                self.frames(few),
+                self.frames(addresses),
                 [built.probe for built in self.frames(probes)],
                 [built.probe for built in self.frames(references)],
-                self.frames(many),
+                self.frames(aliases),
             )
-            for name, (few, probes, references, many) in wanted.items()
+            for name, (addresses, probes, references, aliases) in requests_by_port.items()
         }
 
 
-class _Requests:
-    """Asks for the frames of one port."""
+class _FrameRequestFactory:
+    """Creates the frame requests of one port."""
 
     def __init__(self, membership: Membership, port: Port) -> None:
         self._port = port
@@ -113,15 +112,15 @@ class Announcer:
     """The queue of announcements, on the loop's thread.
 
     A flooded switch drops frames or disables the port (hard case ``announcements``), and the loop must not miss a
-    heartbeat. So aliases go out in portions, and each alias gets its first frame before any gets its second.
+    heartbeat. So aliases go out in batches, and each alias gets its first frame before any gets its second.
     """
 
     def __init__(self, sender: Sender) -> None:
         self._sender = sender
         self._waiting: deque[tuple[str, bytes]] = deque()
-        self._portion = AT_ONCE
-        self._every_s = AT_ONCE_S
-        self.due = NEVER  #: when the next portion is due, boot time in s
+        self._batch_size = BATCH_SIZE
+        self._interval_s = BATCH_INTERVAL_S
+        self.due = NEVER  #: when the next batch is due, boot time in s
 
     def announce(
         self, frames: Mapping[str, PortFrames], neighbours: Mapping[str, Sequence[bytes]], again: bool, now: float
@@ -130,15 +129,15 @@ class Announcer:
 
         :param frames: by port.
         :param neighbours: MACs that also get a unicast frame, by port.
-        :param again: a repetition: aliases take their time.
+        :param again: a repetition, in which aliases are sent more slowly.
         """
-        for port, of_port in frames.items():
-            for built in of_port.addresses:
+        for port, port_frames in frames.items():
+            for built in port_frames.addresses:
                 for frame in built.announcements:
                     self._sender.send(port, frame)
                 for mac in neighbours.get(port, ()):
                     self._sender.send(port, mac + built.announcements[-1][6:])
-        aliases = [(port, built.announcements) for port, of_port in frames.items() for built in of_port.aliases]
+        aliases = [(port, built.announcements) for port, port_frames in frames.items() for built in port_frames.aliases]
         if again and self._waiting:
             return  # the first round is not over yet
         forms = max((len(announcements) for _port, announcements in aliases), default=0)
@@ -148,25 +147,27 @@ class Announcer:
             for port, announcements in aliases
             if form < len(announcements)
         )
-        self._portion, self._every_s = (AGAIN, AGAIN_S) if again else (AT_ONCE, AT_ONCE_S)
+        self._batch_size, self._interval_s = (
+            (REPEAT_BATCH_SIZE, REPEAT_BATCH_INTERVAL_S) if again else (BATCH_SIZE, BATCH_INTERVAL_S)
+        )
         self.due = now if self._waiting else NEVER
         self.step(now)
 
     def step(self, now: float) -> None:
-        """Send the next portion, if it is due."""
+        """Send the next batch, if it is due."""
         if now < self.due:
             return
-        self.due = now + self._every_s
-        for _ in range(min(self._portion, len(self._waiting))):
+        self.due = now + self._interval_s
+        for _ in range(min(self._batch_size, len(self._waiting))):
             if not self._sender.send(*self._waiting[0]):
-                self.due = now + FULL_S
+                self.due = now + QUEUE_FULL_RETRY_S
                 return
             self._waiting.popleft()
         if not self._waiting:
             self.due = NEVER
 
     def stop(self) -> None:
-        """Announce nothing any more: the addresses are the other gateway's."""
+        """Drop pending announcements: the addresses now belong to the peer."""
         self._waiting.clear()
         self.due = NEVER
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from ..decision.core import Core
 
 #: Interval of recording that this gateway is in sync, s.
-IN_STEP_INTERVAL_S = 60.0
+IN_SYNC_WRITE_INTERVAL_S = 60.0
 
 
 #: Without a shared database or a peer, there is nothing to compare.
@@ -41,21 +41,21 @@ class FreshnessTracker:
         """
         if not core.plan.data and self.known == UNSHARED:
             return
-        found = standing(self.known, core, degraded_since, now, datetime.now(UTC))
-        changed = replace(found, in_step_at="") != replace(self.known, in_step_at="")
-        if changed or (found != self.known and now - self._written_at >= IN_STEP_INTERVAL_S):
-            self.known = found
+        freshness = current_freshness(self.known, core, degraded_since, now, datetime.now(UTC))
+        changed = replace(freshness, in_step_at="") != replace(self.known, in_step_at="")
+        if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
+            self.known = freshness
             self._written_at = now
-            self._writer.keep("standing", lambda: self._writer.store.remember_standing(found))
+            self._writer.keep("standing", lambda: self._writer.store.remember_standing(freshness))
 
 
-def standing(
+def current_freshness(
     known: DataFreshness, core: Core, degraded_since: float | None, now: float, wall: datetime
 ) -> DataFreshness:
     """Return the current freshness, given the previous one."""
     if not core.plan.data or not core.plan.peer:
         return UNSHARED
-    present = wall.isoformat(timespec="seconds")
+    timestamp = wall.isoformat(timespec="seconds")
     if core.role is Role.ACTIVE:
         degraded_at = (
             ""
@@ -67,7 +67,7 @@ def standing(
         return known
     # A gateway that has just given up its term had everything until this moment.
     in_step = not core.behind or (not known.followed and core.term != NO_TERM)
-    in_step_at = present if in_step else known.in_step_at
+    in_step_at = timestamp if in_step else known.in_step_at
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
 
 

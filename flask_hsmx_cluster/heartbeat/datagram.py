@@ -2,7 +2,7 @@
 
 Every agent start draws a random *incarnation*; messages of one incarnation count up over all paths. A message of an
 incarnation that we do not know is believed only once it answers a challenge that we drew ourselves, so a
-recording of an earlier run is worth nothing. The same challenge tells a recording of ourselves from a *clone*, a
+replay of an earlier run is refused. The same challenge tells a recording of ourselves from a *clone*, a
 machine that uses our own node id at this moment. Layout (big endian)::
 
     "HX" version key_id cluster:8 sender:16 incarnation:8 counter:8 path:1 challenge:8 response:8 echo:8 echo_age_us:4
@@ -59,12 +59,12 @@ MAX_CAUSES = 16
 MAX_PORTS = 8
 LONGEST = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
 SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
-#: Send times kept per path to tell round trips.
+#: Send times kept per path to measure round trips.
 _RTT_RING = 64
 #: A longer round trip counts as a stall, s.
 _MAX_RTT_S = 0.25
 #: The same content within this time is one message that came over several paths, s. Probes are further apart.
-_COPIES_WITHIN_S = 0.002
+_DUPLICATE_WINDOW_S = 0.002
 _EVICTION_MAGIC = b"HXD"
 _EVICTION = struct.Struct("!3sB8s8s")
 #: Least time between eviction notices on a path, s: replayed heartbeats must not make us flood the network.
@@ -93,7 +93,7 @@ class Received:
     rtt_s: float | None
     #: when the message of ours that it echoes was sent, boot time in s, as far back as is kept
     echo_at: float | None = None
-    #: it, or a later message, was heard before on another path: this one shows that its path works, nothing more
+    #: it, or a later message, was heard before on another path: it only shows that its path works
     stale: bool = False
 
 
@@ -101,8 +101,8 @@ class Received:
 class Clone:
     """A signed datagram with our own node id and another incarnation.
 
-    :param challenge: what it wants answered as a proof that we are alive.
-    :param proven: it answers our own present challenge: another machine is alive, this is no recording.
+    :param challenge: its challenge, which we answer to prove that we are alive.
+    :param proven: it answers our own present challenge: another machine is alive, and this is no replay.
     """
 
     challenge: bytes
@@ -113,18 +113,18 @@ class Clone:
 class _PathState:
     heard: int = 0
     heard_at: float = 0.0
-    #: the challenge heard last; per path, so that a recording played on one does not spoil the proof on another
+    #: the last challenge received; kept per path, so that a replay on one path cannot disturb another
     response: bytes = bytes(8)
     sent: dict[int, float] = field(default_factory=dict)
 
 
 @lru_cache(maxsize=8)  # setting a key up takes longer than signing
-def _keyed(key: bytes) -> hmac.HMAC:
+def _hmac_for(key: bytes) -> hmac.HMAC:
     return hmac.new(key, digestmod="sha256")
 
 
 def _signature(key: bytes, data: bytes) -> bytes:
-    signer = _keyed(key).copy()
+    signer = _hmac_for(key).copy()
     signer.update(data)
     return signer.digest()
 
@@ -196,7 +196,7 @@ class Codec:
             del path.sent[next(iter(path.sent))]
         age_us = min(int((now - path.heard_at) * 1e6), 0xFFFFFFFF) if path.heard else 0
         if beat is not self._packed[0]:
-            self._packed = (beat, _pack_body(beat))  # once for all paths of a volley
+            self._packed = (beat, _pack_body(beat))  # once for all paths
         data = (
             _HEADER.pack(
                 b"HX",
@@ -219,12 +219,12 @@ class Codec:
 
     def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
-        found = self._check(data, tag, now)
-        if isinstance(found, Received):
+        result = self._check(data, tag, now)
+        if isinstance(result, Received):
             self.counters["received"] += 1
         else:
-            self.counters[(DropReason.CLONE if isinstance(found, Clone) else found).value] += 1
-        return found
+            self.counters[(DropReason.CLONE if isinstance(result, Clone) else result).value] += 1
+        return result
 
     def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
@@ -283,13 +283,13 @@ class Codec:
         if counter < self._newest:
             return True
         self._newest = counter
-        if body == self._last_fresh[0] and now - self._last_fresh[1] < _COPIES_WITHIN_S:
+        if body == self._last_fresh[0] and now - self._last_fresh[1] < _DUPLICATE_WINDOW_S:
             return True
         self._last_fresh = (body, now)
         return False
 
     def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
-        """A proof is worth something once: after it we draw another challenge, or a recording of it would count."""
+        """Check a clone's response. A correct one renews the challenge, so that it cannot be replayed."""
         proven = own_path and response == self._challenge
         if proven:
             self._challenge = self._challenges.draw()
@@ -306,7 +306,7 @@ class Codec:
 
 
 class Challenges:
-    """Draws the random bytes of challenges; in its own class so that a simulation can hand in its own."""
+    """Generates random challenges. The simulation replaces it with a seeded one."""
 
     def draw(self) -> bytes:
         return secrets.token_bytes(8)
@@ -363,7 +363,7 @@ def _parse_term(counter: int, holder: bytes) -> Term:
     return Term(counter, holder.hex() if any(holder) else "")
 
 
-@lru_cache(maxsize=8)  # a volley brings the same body over every path; only signed bodies get here
+@lru_cache(maxsize=8)  # the same body arrives over every path; only signed bodies get here
 def _parse_body(body: bytes) -> Heartbeat | None:
     (kind, role, motive, flags, term, holder, lease_left_ms, position, revision, causes, ports) = _BODY.unpack_from(
         body
@@ -428,9 +428,9 @@ class EvictionNotice:
         """
         if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
-        if (found := origin(heartbeat)) is None:
+        if (sender := origin(heartbeat)) is None:
             return None
-        key_id, cluster, incarnation = found
+        key_id, cluster, incarnation = sender
         key = self._retired.get(key_id)
         if key is None or cluster != self._cluster or not is_signed(heartbeat, key):
             return None
@@ -438,14 +438,14 @@ class EvictionNotice:
         notice = _EVICTION.pack(_EVICTION_MAGIC, key_id, cluster, incarnation)
         return notice + _signature(key, notice)
 
-    def heard(self, data: bytes, incarnation: bytes) -> bool:
+    def is_notice_for_us(self, data: bytes, incarnation: bytes) -> bool:
         """Return whether a refused datagram says that the cluster goes on without this gateway.
 
         :param incarnation: of this run of the agent, 8 bytes.
         """
         if len(data) != _EVICTION.size + _MAC_SIZE:
             return False
-        magic, key_id, cluster, run = _EVICTION.unpack_from(data)
+        magic, key_id, cluster, named_incarnation = _EVICTION.unpack_from(data)
         key = self._keys.get(key_id)
-        for_us = (magic, cluster, run) == (_EVICTION_MAGIC, self._cluster, incarnation)
+        for_us = (magic, cluster, named_incarnation) == (_EVICTION_MAGIC, self._cluster, incarnation)
         return for_us and key is not None and is_signed(data, key)

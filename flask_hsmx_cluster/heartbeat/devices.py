@@ -18,18 +18,18 @@ from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
 from ..sentence import Sentence
 from ..settings.model import router_of
 from . import topology
-from .announcements import FrameBook
+from .announcements import FrameCache
 from .topology import Membership
 
-#: Addresses asked for on a port in a second: ARP inspection disables it at 15 packets, and there are heartbeats' own
-#: questions (hard case ``announcements``).
+#: Probes per port and second. ARP inspection disables a port at 15 packets a second, and the heartbeat loop sends
+#: probes too (hard case ``announcements``).
 PROBES_PER_S = 10
-#: The last one's answer is waited for this long, s.
+#: Timeout for the answer to the last probe, s.
 LAST_ANSWER_S = 0.5
 
 
 def ports_now() -> list[Port]:
-    """Return the machine's ports, over a socket of the caller's own."""
+    """Return the machine's ports. It opens its own socket, so any thread may call it."""
     requests = RequestSocket()
     try:
         return read_ports(requests)
@@ -61,45 +61,45 @@ def mac_of(port: Port) -> bytes:
     return bytes.fromhex(port.mac.replace(":", ""))
 
 
-def virtual_devices(membership: Membership, found: dict[str, Port]) -> dict[str, Port]:
+def virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
     """Return the devices of virtual MACs, by port; they are made where they are missing."""
     macs = {name: topology.virtual_mac_of(membership.settings, name) for name in topology.ports_of(membership.settings)}
-    macs = {name: mac for name, mac in macs.items() if name in found}
+    macs = {name: mac for name, mac in macs.items() if name in ports}
     requests = RequestSocket()
     try:
-        return {name: ensure_device(requests, found[name], mac) for name, mac in macs.items() if mac}
+        return {name: ensure_device(requests, ports[name], mac) for name, mac in macs.items() if mac}
     finally:
         requests.close()
 
 
 def lease_of(
-    membership: Membership, requests: RequestSocket, found: dict[str, Port], devices: dict[str, Port]
+    membership: Membership, requests: RequestSocket, ports: dict[str, Port], devices: dict[str, Port]
 ) -> AddressLease:
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
     wanted = topology.shared_of(settings)
     ours = {planned.address.ip for planned in wanted}  # a copy that a boot script has set is no own address
-    found = {
-        name: replace(port, addresses=tuple(held for held in port.addresses if held.interface.ip not in ours))
-        for name, port in found.items()
+    ports = {
+        name: replace(port, addresses=tuple(own for own in port.addresses if own.interface.ip not in ours))
+        for name, port in ports.items()
     }
     shared = [
         placed(
-            planned.address, found[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
+            planned.address, ports[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
         )
         for planned in wanted
-        if planned.port in found
+        if planned.port in ports
     ]
     by_address = {address.interface.ip: address for address in shared}
     routes = []
     for route in settings.routes:
-        through = router_of(settings, route)
-        if through is not None and (address := by_address.get(through[1].ip)) is not None:
+        router_network = router_of(settings, route)
+        if router_network is not None and (address := by_address.get(router_network[1].ip)) is not None:
             # Beside an own address the router's network is on the port, not on the virtual MAC's device.
-            beside_own = address.interface != through[1]
-            index = found[address.port].index if beside_own else address.index
+            beside_own = address.interface != router_network[1]
+            index = ports[address.port].index if beside_own else address.index
             routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
-    return AddressLease(requests, choose_sources(shared, found), settings.advanced.lease_s, routes)
+    return AddressLease(requests, choose_sources(shared, ports), settings.advanced.lease_s, routes)
 
 
 def remove_virtual_devices(keep: set[str]) -> None:
@@ -113,39 +113,46 @@ def remove_virtual_devices(keep: set[str]) -> None:
         requests.close()
 
 
-def look_for_one(book: FrameBook, port: str, address: str, timeout_s: float) -> list[str]:
+def find_address_owners(cache: FrameCache, port: str, address: str, timeout_s: float) -> list[str]:
     """Return the MACs that answer for an address on a port, as soon as there is one.
 
     :raises NetworkError: there is no such port, or it cannot be probed.
     """
-    found = next((candidate for candidate in ports_now() if candidate.name == port), None)
-    if found is None or not found.mac:
+    device = next((candidate for candidate in ports_now() if candidate.name == port), None)
+    if device is None or not device.mac:
         raise NetworkError(
             Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
         )
-    frames = book.frames([FrameRequest(address, found.mac)])[0]
-    wire = PortSocket(port, found.index, mac_of(found))
+    frames = cache.frames([FrameRequest(address, device.mac)])[0]
+    wire = PortSocket(port, device.index, mac_of(device))
     try:
-        return sorted(who_answers(wire, frames.probe, address, timeout_s))
+        return sorted(probe_until_answered(wire, frames.probe, address, timeout_s))
     finally:
         wire.close()
 
 
-def look_for(book: FrameBook, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+def find_owners_of_addresses(
+    cache: FrameCache, wanted: Mapping[str, Sequence[str]]
+) -> dict[tuple[str, str], list[str]]:
     """Return the MACs that answer for addresses, by port and address; a port that is not there is left out.
 
     :raises NetworkError: a port cannot be probed.
     """
-    found = [port for port in ports_now() if port.name in wanted and port.mac]
-    asked = {port.name: [FrameRequest(address, port.mac) for address in wanted[port.name]] for port in found}
-    book.frames([request for some in asked.values() for request in some])  # in one process for all
+    ports = [port for port in ports_now() if port.name in wanted and port.mac]
+    requests = {port.name: [FrameRequest(address, port.mac) for address in wanted[port.name]] for port in ports}
+    cache.frames(
+        [request for port_requests in requests.values() for request in port_requests]
+    )  # in one process for all
     probes = {
-        name: [(request.address, frames.probe) for request, frames in zip(some, book.frames(some), strict=True)]
-        for name, some in asked.items()
+        name: [
+            (request.address, frames.probe)
+            for request, frames in zip(port_requests, cache.frames(port_requests), strict=True)
+        ]
+        for name, port_requests in requests.items()
     }
     wires: dict[str, PortSocket] = {}
     try:
-        for port in found:
+        for port in ports:
             wires[port.name] = PortSocket(port.name, port.index, mac_of(port))
         return {place: sorted(macs) for place, macs in ask_for_many(wires, probes).items()}
     finally:
@@ -156,52 +163,52 @@ def look_for(book: FrameBook, wanted: Mapping[str, Sequence[str]]) -> dict[tuple
 def ask_for_many(
     wires: Mapping[str, PortSocket], probes: Mapping[str, Sequence[tuple[str, bytes]]]
 ) -> dict[tuple[str, str], set[str]]:
-    """Ask once for each of many addresses, on all ports at the same time, at a pace that no switch minds.
+    """Probe each address once, on all ports in parallel, slowly enough for switches with ARP inspection.
 
     :param probes: addresses with the frames that ask for them, by port.
     :return: by port and address the MACs that answered, where one did.
     """
-    found: dict[tuple[str, str], set[str]] = {}
-    for at in range(max(map(len, probes.values()), default=0)):
-        for port, some in probes.items():
-            if at < len(some):
-                wires[port].send(some[at][1])
-        _gather(wires, probes, found, 1 / PROBES_PER_S)
-    _gather(wires, probes, found, LAST_ANSWER_S)
-    return found
+    answers: dict[tuple[str, str], set[str]] = {}
+    for position in range(max(map(len, probes.values()), default=0)):
+        for port, port_probes in probes.items():
+            if position < len(port_probes):
+                wires[port].send(port_probes[position][1])
+        _collect_answers(wires, probes, answers, 1 / PROBES_PER_S)
+    _collect_answers(wires, probes, answers, LAST_ANSWER_S)
+    return answers
 
 
-def _gather(
+def _collect_answers(
     wires: Mapping[str, PortSocket],
     probes: Mapping[str, Sequence[tuple[str, bytes]]],
-    found: dict[tuple[str, str], set[str]],
+    answers: dict[tuple[str, str], set[str]],
     seconds: float,
 ) -> None:
-    asked = {(port, address) for port, some in probes.items() for address, _frame in some}
+    probed = {(port, address) for port, port_probes in probes.items() for address, _frame in port_probes}
     by_descriptor = {wire.fileno(): port for port, wire in wires.items()}
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0:
         for descriptor in select.select([*by_descriptor], [], [], left)[0]:
             port = by_descriptor[descriptor]
             for frame in wires[port].receive():
-                if isinstance(frame, AddressClaim) and (port, frame.address) in asked:
-                    found.setdefault((port, frame.address), set()).add(frame.mac.hex(":"))
+                if isinstance(frame, AddressClaim) and (port, frame.address) in probed:
+                    answers.setdefault((port, frame.address), set()).add(frame.mac.hex(":"))
 
 
-def who_answers(wire: PortSocket, probe: bytes, address: str, timeout_s: float) -> set[str]:
+def probe_until_answered(wire: PortSocket, probe: bytes, address: str, timeout_s: float) -> set[str]:
     """Return the MACs that answer for an address, as soon as there is one."""
-    found: set[str] = set()
+    macs: set[str] = set()
     end = time.monotonic() + timeout_s
     while (left := end - time.monotonic()) > 0:
         wire.send(probe)
         wait_until = time.monotonic() + min(left, 0.2)
         while (wait := wait_until - time.monotonic()) > 0:
             if select.select([wire.fileno()], [], [], wait)[0]:
-                found |= {
+                macs |= {
                     frame.mac.hex(":")
                     for frame in wire.receive()
                     if isinstance(frame, AddressClaim) and frame.address == address
                 }
-        if found:
+        if macs:
             break
-    return found
+    return macs

@@ -26,7 +26,7 @@ class HeartbeatService(Protocol):
         """Return the alarms of a snapshot without waking the loop."""
 
     def apply(self, membership: Membership | None) -> None:
-        """Take over a membership; None releases everything and makes this gateway standalone.
+        """Apply a membership; None releases everything and makes this gateway standalone.
 
         :raises NetworkError: the kernel refused; apply the former membership again.
         """
@@ -38,13 +38,13 @@ class HeartbeatService(Protocol):
         """
 
     def take_over(self, operator: str) -> None:
-        """End the wait for a gateway that is not heard, in an operator's name."""
+        """Force a takeover from a silent peer, on an operator's request."""
 
     def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
         """Switch maintenance on or off. An active gateway hands over first."""
 
     def prepare_restart(self, within_s: float) -> None:
-        """Lease the addresses for that long, and fall silent: this process must end now."""
+        """Extend the leases over a restart, and stop sending heartbeats. The process must exit next."""
 
     def ports(self) -> list[PortJson]:
         """Return this gateway's network ports as the verb ``ports`` does, own addresses only."""
@@ -72,7 +72,7 @@ class HeartbeatService(Protocol):
         """Read the messages of a worker that has just been started."""
 
     def report_health(self, cause: Cause, bad: bool) -> None:
-        """Take the result of a health check."""
+        """Report the result of a health check."""
 
     def report_repair(self, ports: Collection[str]) -> None:
         """Clear the faults that these ports had while this gateway was active: a probe has seen them end."""
@@ -81,7 +81,7 @@ class HeartbeatService(Protocol):
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 
     def expect_settings(self) -> None:
-        """The other gateway is about to put other settings in force: it must be silent for a lease to count as gone."""
+        """Note that the peer is about to apply new settings. Until then, its dead time is a whole lease."""
 
     def restore_maintenance(self, left_s: float) -> None:
-        """Go on with a maintenance that a restart interrupted; called before the first :meth:`apply`."""
+        """Resume a maintenance that a restart interrupted; called before the first :meth:`apply`."""

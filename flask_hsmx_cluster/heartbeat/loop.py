@@ -34,23 +34,23 @@ from ..linux.virtual_mac import is_virtual, virtual_mac
 from ..sentence import Sentence
 from . import topology
 from .absence import AbsenceTracker
-from .announcements import Announcer, FrameBook, PortFrames
+from .announcements import Announcer, FrameCache, PortFrames
 from .data_freshness import FreshnessTracker
 from .devices import (
     describe_port,
+    find_address_owners,
+    find_owners_of_addresses,
     lease_of,
-    look_for,
-    look_for_one,
     mac_of,
     ports_now,
     remove_virtual_devices,
     virtual_devices,
 )
 from .reachability import Pinger, Reachability
-from .router_advertiser import advertiser_of
-from .runtime import NodeRuntime, WatchedPort, take_turn, udp_paths
+from .router_advertiser import create_advertiser
+from .runtime import NodeRuntime, WatchedPort, run_turn, udp_paths
 from .selector import Selector
-from .startup import TermMemory, start_of, stock_terms
+from .startup import TermMemory, reserve_initial_terms, start_conditions
 from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
@@ -61,12 +61,12 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 Client = DatabaseClient | ServicesClient | ArbiterClient
 #: The loop wakes at least this often, s.
-LONGEST_SLEEP_S = 0.5
-SLOW_TICK_S = 1.0
+MAX_SLEEP_S = 0.5
+SLOW_TICK_INTERVAL_S = 1.0
 #: The slow tick may run this much earlier if the loop is awake anyway, s. Waking costs more than the tick.
-SLOW_EARLY_S = 0.2
+SLOW_TICK_TOLERANCE_S = 0.2
 #: Ports are polled this often while none can probe a reference address, s.
-LOOK_INTERVAL_S = 10.0
+REFERENCE_CHECK_INTERVAL_S = 10.0
 #: A wall-clock step larger than this is reported to the scheduler, s.
 CLOCK_STEP_S = 0.5
 _ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
@@ -108,7 +108,7 @@ class HeartbeatLoop:
         self._selector = Selector()
         self._stopping = False
         self._applying = threading.Lock()
-        self._book = FrameBook()
+        self._book = FrameCache()
         self._reachability = Reachability(Pinger())
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
@@ -117,11 +117,11 @@ class HeartbeatLoop:
         self._peer_macs: dict[str, str] = {}
         self._start_adopts: Term | None = None
         self._reapply_failed = ""
-        self._look_at = 0.0
-        #: Called on a thread of its own when the cluster has gone on without this gateway.
+        self._reference_check_at = 0.0
+        #: Called on a thread of its own when this gateway has been replaced in the cluster.
         self.withdraw: Callable[[], None] = lambda: None
-        self._stepping_aside: threading.Thread | None = None
-        #: The role, and until when it cannot change because the loop sleeps. A stall outlasts that time.
+        self._withdrawal: threading.Thread | None = None
+        #: While the loop sleeps: the role, and the wake-up time until which other threads may rely on it.
         self._asleep: tuple[Role | None, float] = (None, 0.0)
 
     # For other threads ----------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ class HeartbeatLoop:
         return self._alarms.as_dicts(boot_time_s())
 
     def ports(self) -> list[PortJson]:
-        shared = self.call(self._shared)
+        shared = self.call(self._shared_addresses)
         return [describe_port(port, shared) for port in ports_now() if not is_virtual(port)]
 
     def peer_macs(self) -> dict[str, str]:
@@ -162,13 +162,13 @@ class HeartbeatLoop:
         return peer.revision if peer and heard else None
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
-        return look_for_one(self._book, port, address, timeout_s)
+        return find_address_owners(self._book, port, address, timeout_s)
 
     def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-        return look_for(self._book, wanted)
+        return find_owners_of_addresses(self._book, wanted)
 
     def apply(self, membership: Membership | None) -> None:
-        """Take over a membership: release what is no longer shared, keep what stays, without a gap.
+        """Apply a membership. Addresses that stay shared are kept without a gap, and the others are released.
 
         :raises NetworkError: a port is missing or the kernel refused; nothing of the new settings is in force.
         """
@@ -180,31 +180,31 @@ class HeartbeatLoop:
                 remove_virtual_devices(keep=set())
 
     def _apply(self, membership: Membership) -> None:
-        found = {port.name: port for port in ports_now()}
+        ports = {port.name: port for port in ports_now()}
         virtual = {vip.port for vip in membership.settings.virtual_ips}
-        missing = sorted(virtual - found.keys())  # networks and aliases of a port that is missing can wait for it
+        missing = sorted(virtual - ports.keys())  # networks and aliases of a port that is missing can wait for it
         if missing:
             raise NetworkError(
                 Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
                 Sentence("Choose an existing interface, or connect the missing one."),
             )
         for name in topology.shared_by_port(membership.settings):
-            if name in found:
+            if name in ports:
                 prepare_port(name)
-        for name in topology.advertised_of(membership.settings).keys() & found.keys():
+        for name in topology.advertised_of(membership.settings).keys() & ports.keys():
             ignore_routers(name)
-        first = self.call(lambda: self._runtime is None)
-        if first:
-            self._terms = stock_terms(self.writer)
+        is_first = self.call(lambda: self._runtime is None)
+        if is_first:
+            self._terms = reserve_initial_terms(self.writer)
         self._peer_macs = self.writer.store.peer_macs()
-        devices = virtual_devices(membership, found)
-        lease = lease_of(membership, self._requests, found, devices)
-        if first and not membership.claim:
-            self.call(lambda: self._install(membership, found, devices, lease))  # frames may come a little later
-            frames = self._book.build(membership, found)
+        devices = virtual_devices(membership, ports)
+        lease = lease_of(membership, self._requests, ports, devices)
+        if is_first and not membership.claim:
+            self.call(lambda: self._install(membership, ports, devices, lease))  # frames may come a little later
+            frames = self._book.build(membership, ports)
         else:
-            frames = self._book.build(membership, found)
-            self.call(lambda: self._install(membership, found, devices, lease))
+            frames = self._book.build(membership, ports)
+            self.call(lambda: self._install(membership, ports, devices, lease))
         self.call(lambda: self._set_frames(membership, frames))
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
@@ -212,26 +212,26 @@ class HeartbeatLoop:
         return self._hand_over(HandoverReason.REQUEST, force)
 
     def take_over(self, operator: str) -> None:
-        self._ask_core(events.TakeOverRequested(operator))
+        self._request_role_change(events.TakeOverRequested(operator))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
-            self.call(lambda: self._runtime.tell(events.HealthReport(cause, bad)) if self._runtime else None)
+            self.call(lambda: self._runtime.dispatch(events.HealthReport(cause, bad)) if self._runtime else None)
 
     def report_repair(self, ports: Collection[str]) -> None:
         self.call(lambda: self._reachability.forget_faults(ports))
 
     def block_return(self, why: str) -> None:
-        self.call(lambda: self._runtime.tell(events.ReturnBlocked(why)) if self._runtime else None)
+        self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
     def expect_settings(self) -> None:
-        self.call(lambda: self._runtime.tell(events.SettingsExpected()) if self._runtime else None)
+        self.call(lambda: self._runtime.dispatch(events.SettingsExpected()) if self._runtime else None)
 
     def restore_maintenance(self, left_s: float) -> None:
         self._maintenance_until = boot_time_s() + left_s
 
     def listen_to_children(self) -> None:
-        self.call(self._listen_to_children)
+        self.call(self._listen_to_workers)
 
     def stop(self) -> None:
         """Hand over if this gateway is active, send a shutdown notice, and end the loop."""
@@ -246,7 +246,7 @@ class HeartbeatLoop:
             self.end()
 
     def end(self) -> None:
-        """End the loop and touch nothing: the addresses stay as they are leased."""
+        """End the loop without releasing the addresses."""
         self._stopping = True
         self._selector.wake()
 
@@ -257,7 +257,7 @@ class HeartbeatLoop:
         self._requests = RequestSocket()
         self._monitor = MonitorSocket()
         self._selector.register(self._monitor.fileno(), self._on_netlink)
-        notify = Watchdog()
+        watchdog = Watchdog()
         slow_at = boot_time_s()
         wall_offset = time.time() - boot_time_s()
         while not self._stopping:
@@ -265,14 +265,14 @@ class HeartbeatLoop:
             due = min(runtime.deadline(), slow_at) if runtime else slow_at
             self._asleep = (runtime.core.role if runtime else None, due)
             before = boot_time_s()
-            ready = self._selector.wait(max(0.0, min(due - before, LONGEST_SLEEP_S)))
+            ready = self._selector.wait(max(0.0, min(due - before, MAX_SLEEP_S)))
             self._asleep = (None, 0.0)
             now = boot_time_s()
-            take_turn(self._runtime, due, now, ready)
-            self._selector.carry_out()
-            if now >= slow_at - (SLOW_EARLY_S if ready else 0):
-                slow_at = now + SLOW_TICK_S
-                notify.ping()
+            run_turn(self._runtime, due, now, ready)
+            self._selector.run_calls()
+            if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
+                slow_at = now + SLOW_TICK_INTERVAL_S
+                watchdog.ping()
                 offset = time.time() - boot_time_s()
                 if abs(offset - wall_offset) > CLOCK_STEP_S:
                     self.writer.record(
@@ -299,52 +299,54 @@ class HeartbeatLoop:
         runtime.slow_tick(now)
         if now >= runtime.reconciler.due_at:
             runtime.reconcile()
-        with contextlib.suppress(NetworkError):  # it looks again in a second
+        with contextlib.suppress(NetworkError):  # retried in a second
             self._reachability.tick(runtime)
         self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
         self._absence.tick(runtime.core, now)
         self._register_runtime(runtime)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
-            runtime.tell(events.MaintenanceSet(False))
+            runtime.dispatch(events.MaintenanceSet(False))
         if runtime.stale:
             runtime.stale = False
             threading.Thread(target=self._reapply, args=(runtime.membership,), name="reapply", daemon=True).start()
-        elif runtime.unasked and now >= self._look_at:
-            self._look_at = now + LOOK_INTERVAL_S
-            threading.Thread(target=self._look_for_references, args=(runtime.membership,), daemon=True).start()
+        elif runtime.references_unprobed and now >= self._reference_check_at:
+            self._reference_check_at = now + REFERENCE_CHECK_INTERVAL_S
+            threading.Thread(target=self._check_reference_ports, args=(runtime.membership,), daemon=True).start()
         absent = self._absence.alarms(runtime.core)
         self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms, *absent), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
         if self._runtime:
-            self._runtime.netlink(messages)
+            self._runtime.handle_netlink(messages)
             if self._monitor.overrun:
                 self._monitor.overrun = False
                 self._runtime.stale = True
                 self._runtime.reconcile()
 
-    def _listen_to_children(self) -> None:
+    def _listen_to_workers(self) -> None:
         for client, reader in self._readers.items():
             if (descriptor := client.fileno()) is not None:
                 self._selector.reregister(descriptor, reader)
 
     def _on_worker(self, client: Client) -> None:
-        if (found := client.receive()) is None:  # the worker has ended, and its closed descriptor has left the poll
+        if (
+            worker_events := client.receive()
+        ) is None:  # the worker has ended, and its closed descriptor has left the poll
             self._selector.forget(self._readers[client])
             return
-        for event in found:
+        for event in worker_events:
             if self._runtime:
-                self._runtime.tell(event)
+                self._runtime.dispatch(event)
 
     # On the loop's thread -------------------------------------------------------------------------------
 
     def _install(
-        self, membership: Membership, found: dict[str, Port], devices: dict[str, Port], lease: AddressLease
+        self, membership: Membership, ports: dict[str, Port], devices: dict[str, Port], lease: AddressLease
     ) -> None:
         old = self._runtime
-        there = self._requests.carriers()  # ``found`` may be a second old, and changes since then were missed
+        kernel_links = self._requests.carriers()  # ``ports`` may be a second old, and changes since then were missed
         core_plan = topology.core_plan(
             membership,
             self._udp_port,
@@ -357,32 +359,34 @@ class HeartbeatLoop:
         )
         by_port = topology.shared_by_port(membership.settings)
         watched = {
-            name: _watch(found[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name))
+            name: _open_watched_port(
+                ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
+            )
             for name, shared in topology.watched_of(membership.settings).items()
-            if name in found
+            if name in ports
         }
         udp, former = udp_paths(topology.udp_paths(membership, self._udp_port), old)
         ethernet: dict[str, EthernetPath] = {}
         for planned in (path for path in topology.ethernet_paths(membership) if path.port in watched):
             ethernet[planned.port] = EthernetPath(planned.name, planned.tag, planned.port)
             ethernet[planned.port].wire = watched[planned.port].wire
-        asking = {
-            name: _watch(found[name], [], [], "")
-            for name in topology.asked_of(membership.settings, found)
+        reference_ports = {
+            name: _open_watched_port(ports[name], [], [], "")
+            for name in topology.reference_addresses(membership.settings, ports)
             if name not in watched
         }
-        names = {*by_port, *asking, *(path.ends.device for path in udp.values())}
+        names = {*by_port, *reference_ports, *(path.ends.device for path in udp.values())}
         codec = topology.codec_for(membership, secrets.token_bytes(8))  # counters restart at 0, so the id must be new
-        advertiser = advertiser_of(membership.settings, found, devices)
+        advertiser = create_advertiser(membership.settings, ports, devices)
         if old is not None:
-            advertiser.succeed(old.advertiser, boot_time_s())
+            advertiser.continue_from(old.advertiser, boot_time_s())
             same_peer = old.core.plan.peer == core_plan.peer and old.codec.keys == codec.keys
             codec = old.codec if same_peer else codec
             core = old.core
-            self._forget_sockets(old)
+            self._close_sockets(old)
             core.replan(core_plan, boot_time_s())
         else:
-            core = Core(core_plan, self._start(membership, lease), boot_time_s())
+            core = Core(core_plan, self._start_conditions(membership, lease), boot_time_s())
         runtime = self._runtime = NodeRuntime(
             membership=membership,
             core=core,
@@ -394,54 +398,54 @@ class HeartbeatLoop:
             udp=udp,
             ethernet=ethernet,
             watched=watched,
-            link_index={name: found[name].index if name in found else 0 for name in names},
+            link_index={name: ports[name].index if name in ports else 0 for name in names},
             references=frozenset(str(address) for address in membership.settings.advanced.references),
-            on_handover_ended=self._handover_ended,
+            on_handover_ended=self._on_handover_ended,
             database=self._database,
             services=self.services,
             announcer=Announcer(FrameSender()),
             hear_additions=self._monitor.hear_additions,
-            missing=tuple(sorted(by_port.keys() - found.keys())),
+            missing=tuple(sorted(by_port.keys() - ports.keys())),
             former=former,
-            asking=asking,
+            reference_ports=reference_ports,
             advertiser=advertiser,
             arbiter=self._arbiter,
             eviction=topology.eviction_for(membership),
-            on_evicted=self._evicted,
+            on_evicted=self._on_evicted,
         )
         self._monitor.hear_additions(core.role is not Role.ACTIVE)
         for name, index in runtime.link_index.items():
-            link = there.get(name)
-            runtime.tell(events.Carrier(name, link is not None and link.carrier))
+            link = kernel_links.get(name)
+            runtime.dispatch(events.Carrier(name, link is not None and link.carrier))
             runtime.stale |= (link.device if link else 0) != index
             if link is not None:
-                runtime.take_link(name, link)
+                runtime.record_link(name, link)
         if old is not None:
-            self._carry_over(old, runtime)
+            self._migrate_addresses(old, runtime)
         elif core.role is Role.PASSIVE and self._start_adopts is None:
             runtime.start_clean()
         runtime.slow_tick(boot_time_s())
         self._register_runtime(runtime)
 
-    def _carry_over(self, old: NodeRuntime, new: NodeRuntime) -> None:
-        """Addresses that are shared no more go, those that stay are renewed, new ones come: without a gap."""
+    def _migrate_addresses(self, old: NodeRuntime, new: NodeRuntime) -> None:
+        """Release removed addresses, renew the remaining ones and add new ones, without a gap."""
         kept = set(new.lease.addresses)
         routes = set(new.lease.routes)
         gone = [address for address in old.lease.addresses if address not in kept]
         gone_routes = [route for route in old.lease.routes if route not in routes]
         if gone or gone_routes:
             AddressLease(self._requests, gone, 2, gone_routes).release()
-        if new.holds():
-            new.remember_term(new.core.term)  # an operator may have changed what was asked for
+        if new.holds_addresses():
+            new.remember_term(new.core.term)  # the settings may have reset its ``asked`` flag
             new.perform([events.Renew(), events.Announce()])
             new.reconcile()  # the kernel lists new addresses last
 
-    def _start(self, membership: Membership, lease: AddressLease) -> Start:
-        start = start_of(
+    def _start_conditions(self, membership: Membership, lease: AddressLease) -> Start:
+        start = start_conditions(
             membership.node_id,
             self._terms,
             self._term_memory.recall(membership.node_id, membership.settings.cluster_id),
-            self._leased_for(lease),
+            self._remaining_lease_s(lease),
             float(membership.settings.advanced.boot_hold_s),
             self._freshness.load(),
             boot_time_s(),
@@ -452,14 +456,16 @@ class HeartbeatLoop:
         self._absence.begin(start, boot_time_s())
         return start
 
-    def _leased_for(self, lease: AddressLease) -> float:
-        """Return how long the kernel keeps virtual IPs and networks still, s; 0 if it has none, or one without a lease.
+    def _remaining_lease_s(self, lease: AddressLease) -> float:
+        """Return the remaining lease of virtual IPs and networks, s; 0 if there are none, or one has no lease.
 
-        It may have refused the others: what is missing is tried again anyway.
+        Missing addresses are ignored: the kernel may have rejected them, and they are retried anyway.
         """
-        held = {(address.device, address.address): address.valid_s for address in self._requests.addresses()}
-        few = [address.key for address in lease.addresses if not address.alias]  # the others are renewed less often
-        return float(min((held[key] or 0 for key in few if key in held), default=0))
+        lifetimes = {(address.device, address.address): address.valid_s for address in self._requests.addresses()}
+        main_keys = [
+            address.key for address in lease.addresses if not address.alias
+        ]  # the others are renewed less often
+        return float(min((lifetimes[key] or 0 for key in main_keys if key in lifetimes), default=0))
 
     def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
         if self._runtime is not None and self._runtime.membership is membership:
@@ -470,9 +476,9 @@ class HeartbeatLoop:
             with contextlib.suppress(OSError):  # a leftover is harmless: it names its cluster
                 self._term_memory.forget()
             return
-        self._runtime.take_leave()
+        self._runtime.withdraw_router_if_alone()
         self._runtime.perform([events.Release()])
-        self._forget_sockets(self._runtime)
+        self._close_sockets(self._runtime)
         self._runtime = None
         self._alarms.clear()
         self._reachability.close()
@@ -481,9 +487,9 @@ class HeartbeatLoop:
     def _send_shutdown_notice(self) -> None:
         if self._runtime:
             self._runtime.perform([events.Send(MessageType.BYE)])
-            self._runtime.take_leave()
+            self._runtime.withdraw_router_if_alone()
 
-    def _forget_sockets(self, runtime: NodeRuntime) -> None:
+    def _close_sockets(self, runtime: NodeRuntime) -> None:
         self._selector.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
         runtime.close()
 
@@ -494,19 +500,19 @@ class HeartbeatLoop:
             self._selector.register_once(port.wire.fileno(), partial(runtime.receive_frames, port))
         self._selector.register_once(runtime.advertiser.fileno(), lambda: runtime.advertiser.receive(boot_time_s()))
 
-    def _handover_ended(self, result: events.HandoverEnded) -> None:
+    def _on_handover_ended(self, result: events.HandoverEnded) -> None:
         if self._handover and not self._handover.done():
             self._handover.set_result(result)
 
-    def _evicted(self) -> None:
-        if self._stepping_aside is None or not self._stepping_aside.is_alive():
-            self._stepping_aside = threading.Thread(target=self.withdraw, name="step aside", daemon=True)
-            self._stepping_aside.start()
+    def _on_evicted(self) -> None:
+        if self._withdrawal is None or not self._withdrawal.is_alive():
+            self._withdrawal = threading.Thread(target=self.withdraw, name="step aside", daemon=True)
+            self._withdrawal.start()
 
     def _role(self) -> Role | None:
         return self._runtime.core.role if self._runtime else None
 
-    def _shared(self) -> frozenset[str]:
+    def _shared_addresses(self) -> frozenset[str]:
         if self._runtime is None:
             return frozenset()
         return frozenset(str(address.interface.ip) for address in self._runtime.lease.addresses)
@@ -520,13 +526,13 @@ class HeartbeatLoop:
 
     def prepare_restart(self, within_s: float) -> None:
         if self.call(lambda: self._runtime is not None):
-            self._ask_core(events.RestartRequested(within_s))
+            self._request_role_change(events.RestartRequested(within_s))
 
     def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
-        result = self._ask_core(events.FailoverRequested(motive, force))
+        result = self._request_role_change(events.FailoverRequested(motive, force))
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
 
-    def _ask_core(self, event: events.Event) -> events.HandoverEnded:
+    def _request_role_change(self, event: events.Event) -> events.HandoverEnded:
         """Send the core a request for a role change, and wait for the result.
 
         :raises RequestRefused: it was not possible.
@@ -540,7 +546,7 @@ class HeartbeatLoop:
                     Sentence("A failover is already in progress"), Sentence("Wait a second, then check the status.")
                 )
             future = self._handover = Future()
-            self._runtime.tell(event)
+            self._runtime.dispatch(event)
             return future
 
         future = self.call(begin)
@@ -564,7 +570,7 @@ class HeartbeatLoop:
         return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
 
     def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
-        def look() -> tuple[bool, bool]:
+        def read_state() -> tuple[bool, bool]:
             if self._runtime is None:
                 raise RequestRefused(
                     Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
@@ -572,7 +578,7 @@ class HeartbeatLoop:
             peer = self._runtime.core.peer
             return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
-        active, peer_maintained = self.call(look)
+        active, peer_maintained = self.call(read_state)
         if on and peer_maintained:
             raise RequestRefused(
                 Sentence("The other gateway is in maintenance."), Sentence("End its maintenance first.")
@@ -583,7 +589,7 @@ class HeartbeatLoop:
         def switch() -> None:
             self._maintenance_until = boot_time_s() + duration_s if on else None
             if self._runtime:
-                self._runtime.tell(events.MaintenanceSet(on))
+                self._runtime.dispatch(events.MaintenanceSet(on))
 
         self.call(switch)
 
@@ -607,10 +613,10 @@ class HeartbeatLoop:
                 self.writer.record("apply_failed", "critical", text)
         self._reapply_failed = text
 
-    def _look_for_references(self, membership: Membership) -> None:
+    def _check_reference_ports(self, membership: Membership) -> None:
         """Check whether a port has got an address in a reference's network, for example by DHCP."""
         with contextlib.suppress(NetworkError, TimeoutError):  # retried later
-            if topology.asked_of(membership.settings, {port.name: port for port in ports_now()}):
+            if topology.reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
                 self.call(self._mark_stale)
 
     def _mark_stale(self) -> None:
@@ -618,10 +624,10 @@ class HeartbeatLoop:
             self._runtime.stale = True
 
 
-def _watch(
+def _open_watched_port(
     port: Port, watched: list[topology.PlannedAddress], shared: list[topology.PlannedAddress], virtual: str
 ) -> WatchedPort:
     wire = PortSocket(port.name, port.index, mac_of(port))
-    asked, all_of_it = (frozenset(str(planned.address.ip) for planned in some) for some in (watched, shared))
+    probed, all_shared = (frozenset(str(planned.address.ip) for planned in group) for group in (watched, shared))
     packed = bytes.fromhex(virtual.replace(":", ""))
-    return WatchedPort(port.name, port.index, mac_of(port), wire, asked, all_of_it, packed)
+    return WatchedPort(port.name, port.index, mac_of(port), wire, probed, all_shared, packed)

@@ -42,11 +42,11 @@ def pair_proofs(core: Core, now: float) -> Iterator[Proof]:
     text = joined(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
     yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
 
-    yield _health(core, beat, heard_at)
+    yield _health_proof(core, beat, heard_at)
     if not beat.causes and not core.health.causes:  # a known fault explains the silence
         yield from _lost_guest_links(core, now)
     if core.plan.data and core.plan.synchronous:
-        yield _confirmed_writes(core, heard_at)
+        yield _confirmed_writes_proof(core, heard_at)
 
 
 def _role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
@@ -54,13 +54,13 @@ def _role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
         yield Sentence("One gateway is in maintenance.")
     if beat.listening or core.phase is Phase.LISTENING:
         yield Sentence("One gateway is still in its start-up delay.")
-    if core.clone_near():
+    if core.is_clone_alive():
         yield Sentence("Another machine uses this gateway's identity.")
     if core.role is beat.role:
         yield Sentence("The roles are not settled.")
 
 
-def _health(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
+def _health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     active = core.role is Role.ACTIVE
     causes = beat.causes if active else frozenset(core.health.causes)
     faults = tables.in_words(causes, core.plan)
@@ -86,7 +86,7 @@ def _lost_guest_links(core: Core, now: float) -> Iterator[Proof]:
             yield Proof(f"guest_link_{port}", subject, observed_at=max(heard), max_age_s=max_age_s)
 
 
-def _confirmed_writes(core: Core, heard_at: float) -> Proof:
+def _confirmed_writes_proof(core: Core, heard_at: float) -> Proof:
     confirmed = core.data.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
     if confirmed:
         text = Sentence("The active gateway reports that both gateways confirm each write.")

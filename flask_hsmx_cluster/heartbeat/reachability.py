@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ..alarms import Alarm
 from ..decision import events
 from ..decision.model import Cause, CauseKind, Role
-from ..decision.tables import MAX_QUESTIONS
+from ..decision.tables import MAX_PROBES
 from ..linux.address_lease import SharedAddress, SharedRoute
 from ..linux.diversions import may_divert
 from ..linux.netlink import KernelAddress, family_of
@@ -24,13 +24,13 @@ from .runtime import NodeRuntime
 
 #: Addresses probed per port: virtual IPs first, then networks.
 MAX_PER_PORT = 4
-#: An address that has never answered is asked once in so many ticks: a firewall may log each packet.
-CLOSED_EVERY = 30
-#: After a stray miss, pings count as lossy for so many ticks. The heartbeats' loss rate is too jumpy to tell.
+#: An address that has never answered is pinged once in this many ticks: a firewall may log each packet.
+CLOSED_PORT_INTERVAL_TICKS = 30
+#: After an isolated miss, pings count as lossy for this many ticks. The heartbeats' loss rate varies too much for this.
 LOSSY_TICKS = 60
-#: So many checks are made in a second, in turn.
+#: Routing checks per second, round robin.
 CHECKS_PER_TICK = 3
-#: So many further ports without carrier count as ill health. A dead trunk must not fill the heartbeat's causes.
+#: At most this many unwatched ports without carrier are reported. A dead trunk must not fill the heartbeat's causes.
 MAX_DEAD_PORTS = 6
 #: A cause names its port in one byte.
 MAX_PORT_INDEX = 255
@@ -64,20 +64,22 @@ class Pinger:
         """
         core = runtime.core
         answers = self._socket.answers() & self._missed.keys() if self._socket and self._missed else set()
-        stray = any(0 < self._missed[target] < core.plan.timing.round_probes for target in answers & self._has_answered)
-        self._lossy_ticks = LOSSY_TICKS if stray else max(0, self._lossy_ticks - 1)
+        recovered_after_miss = any(
+            0 < self._missed[target] < core.plan.timing.round_probes for target in answers & self._has_answered
+        )
+        self._lossy_ticks = LOSSY_TICKS if recovered_after_miss else max(0, self._lossy_ticks - 1)
         self._has_answered |= answers
         missed = {target: 0 if target in answers else count + 1 for target, count in self._missed.items()}
         self._missed = {}
         reports = dict(zip(core.plan.ports, core.peer_ports(), strict=False))
         counts: dict[str, dict[bytes, int]] = {name: {} for name in runtime.watched}
-        taken = Counter[str]()
+        per_port = Counter[str]()
         first: dict[str, bytes] = {}
         for address, source in sources.items():
             name = address.port
             target = address.interface.ip.packed
-            taken[name] += 1
-            if name not in reports or name not in counts or taken[name] > MAX_PER_PORT:
+            per_port[name] += 1
+            if name not in reports or name not in counts or per_port[name] > MAX_PER_PORT:
                 continue
             if address.key[1] == min(runtime.watched[name].addresses):  # the same one on both gateways
                 first[name] = target
@@ -89,23 +91,25 @@ class Pinger:
                 mac = port.virtual_mac if address.switched else reports[name].mac
                 counts[name][target] = missed.get(target, 0)
                 if core.ports[name].carrier:
-                    self._ask(EchoRequest(name, source, port.mac, target, mac), missed.get(target, 0))
-        for name, asked in counts.items():
-            longest = max((count for target, count in asked.items() if target in self._has_answered), default=0)
+                    self._send_ping(EchoRequest(name, source, port.mac, target, mac), missed.get(target, 0))
+        for name, port_misses in counts.items():
+            max_misses = max(
+                (count for target, count in port_misses.items() if target in self._has_answered), default=0
+            )
             runtime.watched[name].replies = first.get(name) in answers
-            runtime.watched[name].mute = longest > 0 and longest >= self._misses_needed(runtime)
+            runtime.watched[name].mute = max_misses > 0 and max_misses >= self._misses_needed(runtime)
 
     def _misses_needed(self, runtime: NodeRuntime) -> int:
-        return MAX_QUESTIONS if self._lossy_ticks else runtime.core.questions()
+        return MAX_PROBES if self._lossy_ticks else runtime.core.required_probes()
 
-    def _ask(self, question: EchoRequest, missed: int) -> None:
+    def _send_ping(self, request: EchoRequest, missed: int) -> None:
         try:
             self._socket = self._socket or self._open_socket()
         except OSError:  # out of descriptors; an unsent probe does not count
             return
-        pauses = question.target not in self._has_answered and missed > 2 and missed % CLOSED_EVERY
-        if pauses or self._socket.ask(question, insist=missed > 0):
-            self._missed[question.target] = missed
+        pauses = request.target not in self._has_answered and missed > 2 and missed % CLOSED_PORT_INTERVAL_TICKS
+        if pauses or self._socket.ask(request, insist=missed > 0):
+            self._missed[request.target] = missed
 
 
 class PortFault(NamedTuple):
@@ -136,26 +140,29 @@ class Routing:
             for address in lease.addresses
             for index in (address.index, runtime.link_index[address.port])
         }
-        forwarders = {_forwarder(address): address.port for address in lease.networks}
+        forwarders = {_forwarding_device(address): address.port for address in lease.networks}
         self._forwards = dict.fromkeys(forwarders, False)
         self._has_forwarded: set[tuple[str, int]] = set()
         #: The shared port by which the default route left last, while this gateway held the addresses, and while not.
         self._uplinks: dict[bool, str] = {}
         self._checks = deque[Check](
             [
-                self._default_route,
-                *(partial(self._forwarding, port, forwarder) for forwarder, port in forwarders.items()),
+                self._check_default_route,
+                *(partial(self._check_forwarding, port, forwarder) for forwarder, port in forwarders.items()),
                 *(
-                    partial(self._network, address, _samples(address.network))
+                    partial(self._check_network, address, _sample_addresses(address.network))
                     for address in lease.networks
                     if address.network
                 ),
-                *(partial(self._shared_route, route, _samples(route.destination)) for route in lease.routes),
+                *(
+                    partial(self._check_shared_route, route, _sample_addresses(route.destination))
+                    for route in lease.routes
+                ),
             ]
         )
         #: None where a fault was seen once only: somebody may just be replacing a route.
         self._faults: dict[Check, PortFault | None] = {}
-        self._held = False
+        self._holds_addresses = False
         self._shares_default_route = any(route.destination == _EVERYWHERE for route in lease.routes)
 
     @property
@@ -168,8 +175,8 @@ class Routing:
 
         :raises NetworkError: the kernel did not answer.
         """
-        if self._held != runtime.holds():
-            self._held = runtime.holds()
+        if self._holds_addresses != runtime.holds_addresses():
+            self._holds_addresses = runtime.holds_addresses()
             self._faults = {}
         self._checks.rotate(-CHECKS_PER_TICK)
         for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
@@ -181,7 +188,7 @@ class Routing:
         runtime.forwards = all(on for (_device, version), on in self._forwards.items() if version == 4)
         return [fault for fault in self._faults.values() if fault]
 
-    def _forwarding(self, port: str, forwarder: tuple[str, int], runtime: NodeRuntime) -> PortFault | None:
+    def _check_forwarding(self, port: str, forwarder: tuple[str, int], runtime: NodeRuntime) -> PortFault | None:
         (device, version) = forwarder
         core = runtime.core
         on = forwards(device, version)
@@ -206,12 +213,12 @@ class Routing:
             is_over=lambda: bool(forwards(device, version)),
         )
 
-    def _default_route(self, runtime: NodeRuntime) -> PortFault | None:
-        if not self._held and self._shares_default_route:
+    def _check_default_route(self, runtime: NodeRuntime) -> PortFault | None:
+        if not self._holds_addresses and self._shares_default_route:
             return None
         if device := runtime.requests.route_to(_OUTSIDE).device:
-            self._uplinks[self._held] = self._ports.get(device, "")
-        elif port := self._uplinks.get(self._held, self._uplinks.get(False)):
+            self._uplinks[self._holds_addresses] = self._ports.get(device, "")
+        elif port := self._uplinks.get(self._holds_addresses, self._uplinks.get(False)):
             return PortFault(
                 port,
                 Sentence(
@@ -226,18 +233,18 @@ class Routing:
             )
         return None
 
-    def _network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
-        if not self._held or address.key in runtime.lease.refused:
+    def _check_network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
+        if not self._holds_addresses or address.key in runtime.lease.refused:
             return None
         fault = None
         for guest in guests:
-            found = runtime.requests.route_to(guest.packed, address.interface.ip.packed)
-            if self._ports.get(found.device) == address.port:
+            route = runtime.requests.route_to(guest.packed, address.interface.ip.packed)
+            if self._ports.get(route.device) == address.port:
                 return None
-            if not found.local:
+            if not route.local:
                 cause = (
                     Sentence("a route or routing rule sends them to another interface")
-                    if found.device
+                    if route.device
                     else Sentence("a route or routing rule discards them")
                 )
                 text = Sentence(
@@ -247,23 +254,25 @@ class Routing:
                     cause=cause,
                 )
                 # A second port with an own address in this network may be on the same switch.
-                beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == found.device)
+                beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == route.device)
                 certain = all(own.network != address.network for own in beside)
-                remedy = _how_to_find(f"{guest} from {address.interface.ip}")
-                fault = fault or PortFault(address.port, text, remedy, certain, _diversion_end(runtime, address, guest))
+                remedy = _route_remedy(f"{guest} from {address.interface.ip}")
+                fault = fault or PortFault(
+                    address.port, text, remedy, certain, _diversion_ended_check(runtime, address, guest)
+                )
         return fault
 
-    def _shared_route(self, route: SharedRoute, targets: Samples, runtime: NodeRuntime) -> PortFault | None:
-        if not self._held or route.via is None or runtime.lease.refused:
+    def _check_shared_route(self, route: SharedRoute, targets: Samples, runtime: NodeRuntime) -> PortFault | None:
+        if not self._holds_addresses or route.via is None or runtime.lease.refused:
             return None
         fault = None
         for target in targets:
-            found = runtime.requests.route_to(target.packed)
-            if found.via == route.via.packed:
+            lookup = runtime.requests.route_to(target.packed)
+            if lookup.via == route.via.packed:
                 return None
             why = (
                 Sentence("another route takes precedence")
-                if found.device
+                if lookup.device
                 else Sentence(
                     "the kernel discards its packets",
                 )
@@ -272,28 +281,28 @@ class Routing:
                 "The shared route to %(destination)s has no effect: %(why)s.", destination=route.destination, why=why
             )
             fault = fault or PortFault(
-                self._ports[route.index], text, _how_to_find(str(target)), certain=not found.device
+                self._ports[route.index], text, _route_remedy(str(target)), certain=not lookup.device
             )
         return fault
 
 
-def _diversion_end(
+def _diversion_ended_check(
     runtime: NodeRuntime, address: SharedAddress, guest: IPv4Address | IPv6Address
 ) -> Callable[[], bool] | None:
-    """Return the test that the rules and routes are gone that could explain why replies miss a guest."""
+    """Return a check for whether the rules and routes that may divert replies to a guest are gone."""
     prefixlen = (address.network or address.interface.network).prefixlen
     is_suspect = partial(may_divert, runtime.requests, address.interface.ip, guest, prefixlen, address.index)
     return (lambda: not is_suspect()) if is_suspect() else None
 
 
-def _forwarder(address: SharedAddress) -> tuple[str, int]:
+def _forwarding_device(address: SharedAddress) -> tuple[str, int]:
     """Return the device whose sysctl controls forwarding, and the IP version."""
     if address.interface.version == 6:
         return "all", 6
     return device_name(address.port) if address.switched else address.port, 4
 
 
-def _samples(network: IPv4Network | IPv6Network) -> Samples:
+def _sample_addresses(network: IPv4Network | IPv6Network) -> Samples:
     """Return addresses from all over a network: a part of it may lie elsewhere, but not the whole."""
     last = network.num_addresses - 1
     return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
@@ -304,7 +313,7 @@ def _has_carrier(runtime: NodeRuntime, name: str) -> bool:
     return port.carrier if port else name in runtime.with_carrier
 
 
-def _how_to_find(address: str) -> str:
+def _route_remedy(address: str) -> str:
     return Sentence(
         "Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.", address=address
     )
@@ -336,7 +345,7 @@ class Reachability:
         self._unreachable = {port: fault for port, fault in self._unreachable.items() if port not in ports}
 
     def tick(self, runtime: NodeRuntime) -> None:
-        """Look, and report.
+        """Run the checks, and report their results.
 
         :raises NetworkError: the kernel did not answer.
         """
@@ -348,23 +357,29 @@ class Reachability:
             self._routing = Routing(runtime)
             self._own = None
         if runtime.reconciler.own != self._own:
-            self._take_own_addresses(runtime)
+            self._update_own_addresses(runtime)
             self._overlaps = list(self._find_overlaps(runtime))
         self._pinger.tick(runtime, self._sources)
-        faults = [*_mute_ports(runtime, self._routing.uplink), *self._routing.tick(runtime), *self._overlaps]
-        enslaved = [port for port in runtime.enslaved if any(held.port == port for held in runtime.lease.addresses)]
-        ill = [(CauseKind.ENSLAVED, port) for port in enslaved]
-        if runtime.holds():
+        faults = [
+            *_unanswered_ping_faults(runtime, self._routing.uplink),
+            *self._routing.tick(runtime),
+            *self._overlaps,
+        ]
+        enslaved = [
+            port for port in runtime.enslaved if any(address.port == port for address in runtime.lease.addresses)
+        ]
+        causes = [(CauseKind.ENSLAVED, port) for port in enslaved]
+        if runtime.holds_addresses():
             self._unreachable = {fault.port: fault for fault in faults if fault.certain and fault.port not in enslaved}
-            ill += [(CauseKind.UNREACHABLE, port) for port in self._unreachable]
+            causes += [(CauseKind.UNREACHABLE, port) for port in self._unreachable]
         elif self._unreachable:
             self.forget_faults([port for port, fault in self._unreachable.items() if fault.is_over and fault.is_over()])
         dead = [port for port in runtime.core.plan.further_ports if port not in runtime.with_carrier]
-        ill += [(CauseKind.NO_CARRIER, port) for port in dead[:MAX_DEAD_PORTS]]
+        causes += [(CauseKind.NO_CARRIER, port) for port in dead[:MAX_DEAD_PORTS]]
         self.alarms = [*self._alarms(runtime, faults, enslaved), *_carrier_alarms(runtime, dead)]
-        _report_health(runtime, ill)
+        _report_health(runtime, causes)
 
-    def _take_own_addresses(self, runtime: NodeRuntime) -> None:
+    def _update_own_addresses(self, runtime: NodeRuntime) -> None:
         self._own = runtime.reconciler.own
         before = self._sources
         self._sources = {
@@ -380,7 +395,7 @@ class Reachability:
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
 
     def _find_overlaps(self, runtime: NodeRuntime) -> Iterator[PortFault]:
-        """Yield the parts of shared networks that a new address of another interface draws away, as containers do."""
+        """Yield a fault for each new address elsewhere that overlaps a shared network, as a container's may."""
         own = runtime.reconciler.own
         if not self._original:
             self._original = {(address.address, address.prefixlen) for address in own}
@@ -393,7 +408,7 @@ class Reachability:
                 is_elsewhere = added.device not in (shared.index, runtime.link_index[shared.port])
                 is_inside = shared.network and part[0] in shared.network and part.prefixlen > shared.network.prefixlen
                 if is_elsewhere and is_inside and part.num_addresses > 1:
-                    yield _overlap(runtime, shared, added)
+                    yield _overlap_fault(runtime, shared, added)
 
     def _alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
@@ -413,7 +428,7 @@ class Reachability:
                 ),
             )
         for port, fault in self._unreachable.items():
-            if runtime.holds():
+            if runtime.holds_addresses():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in runtime.link_index:
                 if fault.is_over:  # it is still there, or it would have been forgotten
@@ -447,7 +462,7 @@ class Reachability:
             )
 
 
-def _overlap(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
+def _overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
     """Return the fault of an overlapping address. It is certain if guests are known in that part."""
     part = ip_interface(str(added)).network
     guests = runtime.requests.neighbours(shared.index, family_of(part[0].packed))
@@ -464,11 +479,11 @@ def _overlap(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) 
     )
 
 
-def _report_health(runtime: NodeRuntime, ill: list[tuple[CauseKind, str]]) -> None:
+def _report_health(runtime: NodeRuntime, port_faults: list[tuple[CauseKind, str]]) -> None:
     """Report these faults of ports to the decision core, and the end of all others that it does not see itself."""
     core = runtime.core
     ports = core.plan.ports + core.plan.further_ports
-    causes = {Cause(kind, min(ports.index(port), MAX_PORT_INDEX)) for kind, port in ill if port in ports}
+    causes = {Cause(kind, min(ports.index(port), MAX_PORT_INDEX)) for kind, port in port_faults if port in ports}
     before = {
         cause
         for cause in core.health.causes
@@ -476,7 +491,7 @@ def _report_health(runtime: NodeRuntime, ill: list[tuple[CauseKind, str]]) -> No
         or (cause.kind is CauseKind.NO_CARRIER and cause.port >= len(core.plan.ports))
     }
     for cause in sorted(causes | before):
-        runtime.tell(events.HealthReport(cause, cause in causes))
+        runtime.dispatch(events.HealthReport(cause, cause in causes))
 
 
 def _carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
@@ -490,10 +505,10 @@ def _carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
             )
 
 
-def _mute_ports(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
+def _unanswered_ping_faults(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
     """Yield the faults that the peer's pings found. A pure uplink port may legitimately be closed."""
     core = runtime.core
-    if not runtime.holds() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
+    if not runtime.holds_addresses() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
         return
     for port, report in zip(core.plan.ports, core.peer_ports(), strict=False):
         if report.mute and (port != uplink or any(path.ends.device == port for path in runtime.udp.values())):

@@ -1,4 +1,4 @@
-"""Compares the kernel's addresses with those that the role demands, and repairs the difference."""
+"""Compares the kernel's addresses with those that the role requires, and repairs the difference."""
 
 from __future__ import annotations
 
@@ -13,28 +13,30 @@ from ..sentence import Sentence
 
 #: Interval of comparisons, s. An active gateway gets no notifications of added addresses with a lifetime.
 INTERVAL_S = 30.0
-#: The same repair is recorded this often at most, and any repair this often, s.
+#: Minimum intervals between events about the same repair, and about any repair, s.
 SAME_EVENT_INTERVAL_S = 600.0
 EVENT_INTERVAL_S = 10.0
 #: A copy found this many times within this period, s, is being restored by another program.
-RETURNS = 3
-RETURNS_WITHIN_S = 30.0
+MAX_REAPPEARANCES = 3
+REAPPEARANCE_WINDOW_S = 30.0
 
 
-def find_strays(shared: Sequence[SharedAddress], held: Sequence[KernelAddress], active: bool) -> list[KernelAddress]:
+def find_strays(
+    shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress], active: bool
+) -> list[KernelAddress]:
     """Return each copy of a shared address that this gateway must not have, whatever its port and prefix length."""
     lengths = {address.key: address.interface.network.prefixlen for address in shared}
     unique = {text for _device, text in lengths if not text.startswith("fe80:")}  # each link has its own of these
 
-    def stray(copy: KernelAddress) -> bool:
+    def is_stray(copy: KernelAddress) -> bool:
         if (length := lengths.get((copy.device, copy.address))) is not None:
             return not active or copy.prefixlen != length or bool(copy.peer)
         return copy.address in unique and not copy.peer  # PPPoE and tunnels may borrow an address
 
-    return [copy for copy in held if stray(copy)]
+    return [copy for copy in in_kernel if is_stray(copy)]
 
 
-def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress]) -> list[KernelAddress]:
+def find_misordered(shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress]) -> list[KernelAddress]:
     """Return the IPv4 addresses that precede the one that is to be the source in their network.
 
     ``masquerade`` takes a port's first address in the router's network, or else its very first one. The kernel puts a
@@ -42,8 +44,8 @@ def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress])
 
     :param shared: in the order of the settings.
     """
-    places = {(copy.device, copy.address): place for place, copy in enumerate(held) if "." in copy.address}
-    with_network = {copy.device for copy in held if "." in copy.address and copy.prefixlen < 32}
+    places = {(copy.device, copy.address): place for place, copy in enumerate(in_kernel) if "." in copy.address}
+    with_network = {copy.device for copy in in_kernel if "." in copy.address and copy.prefixlen < 32}
     first: dict[tuple[int, IPv4Network | None], Key] = {}
     main: list[tuple[IPv4Network, Key]] = []
     ahead: set[Key] = set()
@@ -59,7 +61,7 @@ def out_of_order(shared: Sequence[SharedAddress], held: Sequence[KernelAddress])
             ahead.add(address.key)
         if leader == address.key and not address.alias:
             main.append((network, leader))
-    return [held[place] for key, place in places.items() if key in ahead]
+    return [in_kernel[place] for key, place in places.items() if key in ahead]
 
 
 class Reconciler:
@@ -76,7 +78,7 @@ class Reconciler:
         self.repairs = 0
         self._recorded_at = float("-inf")
         self._recorded = ""
-        self._strays = deque[tuple[float, str]](maxlen=8 * RETURNS)
+        self._strays = deque[tuple[float, str]](maxlen=8 * MAX_REAPPEARANCES)
         #: The last address order that could not be improved.
         self._settled: list[Key] = []
 
@@ -87,22 +89,22 @@ class Reconciler:
         """
         lease = self._lease
         self.due_at = now + INTERVAL_S
-        held = self._requests.addresses()
-        self.own = [copy for copy in held if copy.address not in self.shared]
-        if strays := find_strays(lease.addresses, held, active):
-            held = self._remove(strays, active, now)
+        in_kernel = self._requests.addresses()
+        self.own = [copy for copy in in_kernel if copy.address not in self.shared]
+        if strays := find_strays(lease.addresses, in_kernel, active):
+            in_kernel = self._remove(strays, active, now)
         if not active:
             return False
         # Each renewal tries the refused ones again.
-        if missing := lease.keys - set(_keys(held)) - lease.refused.keys():
+        if missing := lease.keys - set(_keys(in_kernel)) - lease.refused.keys():
             lease.hold()
-            held = self._requests.addresses()
+            in_kernel = self._requests.addresses()
         # Once only: a secondary of an own address never gets ahead, and each attempt wakes the reconciler again.
-        if _keys(held) != self._settled and (ahead := out_of_order(lease.addresses, held)):
+        if _keys(in_kernel) != self._settled and (ahead := find_misordered(lease.addresses, in_kernel)):
             lease.remove(ahead)
             lease.hold()
-            held = self._requests.addresses()
-        self._settled = _keys(held)
+            in_kernel = self._requests.addresses()
+        self._settled = _keys(in_kernel)
         if back := missing.intersection(self._settled):
             self._record(
                 Sentence("A shared address was missing from its interface and has been restored"),
@@ -115,8 +117,8 @@ class Reconciler:
         """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
         if not self._strays:  # the usual case, checked every second
             return ""
-        times = Counter(stray for at, stray in self._strays if now - at < RETURNS_WITHIN_S)
-        return next((stray for stray, count in times.items() if count >= RETURNS), "")
+        times = Counter(stray for at, stray in self._strays if now - at < REAPPEARANCE_WINDOW_S)
+        return next((stray for stray, count in times.items() if count >= MAX_REAPPEARANCES), "")
 
     def _remove(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
         """Remove copies, and return what the kernel has then."""
@@ -125,25 +127,25 @@ class Reconciler:
         if not active:
             self._lease.release()  # with its routes and virtual MACs
         self._lease.remove(strays)
-        held = self._requests.addresses()
-        if gone := set(strays) - set(held):
+        in_kernel = self._requests.addresses()
+        if gone := set(strays) - set(in_kernel):
             text = (
                 Sentence("A duplicate of a shared address was removed")
                 if active
                 else Sentence("A shared address was found on the passive gateway and has been removed")
             )
             self._record(text, map(str, gone), now)
-        return held
+        return in_kernel
 
     def _record(self, text: str, addresses: Iterable[str], now: float) -> None:
         self.repairs += 1
         evidence = tuple(sorted(addresses))
-        what = f"{text} {evidence}"
-        if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if what == self._recorded else EVENT_INTERVAL_S):
+        summary = f"{text} {evidence}"
+        if now - self._recorded_at > (SAME_EVENT_INTERVAL_S if summary == self._recorded else EVENT_INTERVAL_S):
             self._recorded_at = now
-            self._recorded = what
+            self._recorded = summary
             self._writer.record("mended", "warning", text, evidence)
 
 
-def _keys(held: list[KernelAddress]) -> list[Key]:
-    return [(copy.device, copy.address) for copy in held]
+def _keys(in_kernel: list[KernelAddress]) -> list[Key]:
+    return [(copy.device, copy.address) for copy in in_kernel]

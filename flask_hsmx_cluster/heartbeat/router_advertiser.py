@@ -32,19 +32,19 @@ from . import topology
 from .devices import mac_of
 
 #: Shortest and longest interval between unsolicited advertisements, s.
-MIN_S = 200.0
-MAX_S = 600.0
+MIN_INTERVAL_S = 200.0
+MAX_INTERVAL_S = 600.0
 #: Number and interval (s) of the initial advertisements after a takeover.
-FIRST = 3
+INITIAL_COUNT = 3
 FIRST_INTERVAL_S = 4.0
 #: Longest delay of a solicited advertisement, and shortest interval between any two, s.
-ANSWER_WITHIN_S = 0.5
-APART_S = 3.0
+MAX_ANSWER_DELAY_S = 0.5
+MIN_GAP_S = 3.0
 #: Ports served in one turn of the loop.
-AT_ONCE = 32
-#: Other routers remembered on a port, and how long a mute one is shown at most, s.
+PORTS_PER_TURN = 32
+#: Other routers remembered per port, and the longest time that a silent one is shown, s.
 OTHERS_KEPT = 8
-MAX_OTHERS_S = 1800.0
+MAX_OTHER_ROUTER_AGE_S = 1800.0
 
 
 class Wire(Protocol):
@@ -98,7 +98,7 @@ class _Port:
 
 
 class Advertiser:
-    """Lives on the loop's thread.
+    """Schedules and sends the router advertisements of all ports, on the loop's thread.
 
     :param ports: by name.
     :param wire: None where nothing is advertised.
@@ -125,13 +125,13 @@ class Advertiser:
     # The role -------------------------------------------------------------------------------------------
 
     def start(self, now: float) -> None:
-        """Advertise from now on: the addresses are in."""
+        """Start advertising. The addresses have been claimed."""
         self._active = True
         for port in self._ports.values():
             port.due = now
-            port.first = FIRST
+            port.first = INITIAL_COUNT
             port.since = None
-        self._arm()
+        self._update_due_time()
 
     def stop(self) -> None:
         """Stop without a final advertisement: the peer continues as the same router."""
@@ -139,15 +139,15 @@ class Advertiser:
         for port in self._ports.values():
             port.due = NEVER
             port.since = None
-        self._arm()
+        self._update_due_time()
 
-    def take_leave(self) -> None:
+    def withdraw_router(self) -> None:
         """Withdraw the router. Call this while the addresses are still held."""
         if self._active:
             self._withdraw((port.plan, replace(port.plan.advertisement, prefixes=())) for port in self._ports.values())
         self.stop()
 
-    def succeed(self, former: Advertiser, now: float) -> None:
+    def continue_from(self, former: Advertiser, now: float) -> None:
         """Continue after a change of settings. Call this while ``former`` still has its socket and addresses."""
         if not former._active:
             return
@@ -157,31 +157,34 @@ class Advertiser:
             port = self._ports.get(name)
             if port is None:
                 gone.append(
-                    (before.plan, _ended(before.advertisement, replace(before.plan.advertisement, prefixes=())))
+                    (
+                        before.plan,
+                        _with_withdrawn_prefixes(before.advertisement, replace(before.plan.advertisement, prefixes=())),
+                    )
                 )
             elif port.plan == before.plan:
                 self._ports[name] = before
             else:
-                port.advertisement = _ended(before.advertisement, port.plan.advertisement)
+                port.advertisement = _with_withdrawn_prefixes(before.advertisement, port.plan.advertisement)
                 port.since = before.since
                 port.last = before.last
                 port.others = before.others
         former._withdraw(gone)
         for port in self._ports.values():
             if port.due == NEVER:
-                port.due = max(now, port.last + APART_S)
-                port.first = FIRST
-        self._arm()
+                port.due = max(now, port.last + MIN_GAP_S)
+                port.first = INITIAL_COUNT
+        self._update_due_time()
 
     # The wire -------------------------------------------------------------------------------------------
 
     def step(self, now: float) -> None:
-        """Send what is due, of a few ports."""
+        """Send the advertisements that are due, on a limited number of ports."""
         if now < self.due or self._wire is None:
             return
-        for port in [port for port in self._ports.values() if port.due <= now][:AT_ONCE]:
+        for port in [port for port in self._ports.values() if port.due <= now][:PORTS_PER_TURN]:
             self._advertise(port, self._wire, now)
-        self._arm()
+        self._update_due_time()
 
     def receive(self, now: float) -> None:
         """Read solicitations and other routers' advertisements."""
@@ -190,11 +193,11 @@ class Advertiser:
             if port is None:
                 continue
             if isinstance(message, OtherRouter):
-                _note(port, message, now)
+                _record_other_router(port, message, now)
             elif self._active:
-                answer = max(now + random.uniform(0, ANSWER_WITHIN_S), port.last + APART_S)
+                answer = max(now + random.uniform(0, MAX_ANSWER_DELAY_S), port.last + MIN_GAP_S)
                 port.due = min(port.due, answer)
-        self._arm()
+        self._update_due_time()
 
     def _advertise(self, port: _Port, wire: Wire, now: float) -> None:
         # A gateway that does not forward must not be a default router: it would drop guests' packets.
@@ -202,7 +205,7 @@ class Advertiser:
         message = encode(port.advertisement, port.plan.mac, lifetime_s)
         port.problem = wire.send(message, port.plan.source, port.plan.device_index)
         if port.problem:
-            port.due = now + APART_S
+            port.due = now + MIN_GAP_S
             return
         port.first -= port.first > 0
         port.last = now
@@ -211,20 +214,20 @@ class Advertiser:
             port.due = now + FIRST_INTERVAL_S
         else:
             port.advertisement = port.plan.advertisement
-            port.due = now + random.uniform(MIN_S, MAX_S)
+            port.due = now + random.uniform(MIN_INTERVAL_S, MAX_INTERVAL_S)
 
     def _withdraw(self, ports: Iterable[tuple[AdvertisedPort, Advertisement]]) -> None:
         if self._wire is not None:
             for plan, advertisement in ports:
                 self._wire.send(encode(advertisement, plan.mac, 0), plan.source, plan.device_index)
 
-    def _arm(self) -> None:
+    def _update_due_time(self) -> None:
         self.due = min((port.due for port in self._ports.values()), default=NEVER)
 
     # -- Status -------------------------------------------------------------------------------------------------
 
-    def as_dicts(self, now: float) -> list[AdvertisementStatus]:
-        """Return the form of the control verb ``status``."""
+    def status(self, now: float) -> list[AdvertisementStatus]:
+        """Return the status of each port."""
         return [
             {
                 "port": name,
@@ -269,24 +272,24 @@ class Advertiser:
                 )
 
 
-def _note(port: _Port, router: OtherRouter, now: float) -> None:
+def _record_other_router(port: _Port, router: OtherRouter, now: float) -> None:
     if router.address == str(port.plan.source):
         return  # the other gateway
     port.others = {address: until for address, until in port.others.items() if until > now}
     if router.lifetime_s == 0:
         port.others.pop(router.address, None)
     elif router.address in port.others or len(port.others) < OTHERS_KEPT:
-        port.others[router.address] = now + min(router.lifetime_s, MAX_OTHERS_S)
+        port.others[router.address] = now + min(router.lifetime_s, MAX_OTHER_ROUTER_AGE_S)
 
 
-def _ended(before: Advertisement, advertisement: Advertisement) -> Advertisement:
+def _with_withdrawn_prefixes(before: Advertisement, advertisement: Advertisement) -> Advertisement:
     """Return the new advertisement, with the prefixes that it drops marked as withdrawn."""
     present = {prefix.network for prefix in advertisement.prefixes}
     gone = tuple(replace(prefix, ended=True) for prefix in before.prefixes if prefix.network not in present)
     return replace(advertisement, prefixes=(*advertisement.prefixes, *gone))
 
 
-def advertiser_of(settings: Settings, found: Mapping[str, Port], devices: Mapping[str, Port]) -> Advertiser:
+def create_advertiser(settings: Settings, local_ports: Mapping[str, Port], devices: Mapping[str, Port]) -> Advertiser:
     """Return the advertiser of the ports that this machine has.
 
     :param devices: of virtual MACs, by port.
@@ -294,9 +297,11 @@ def advertiser_of(settings: Settings, found: Mapping[str, Port], devices: Mappin
     """
     ports = {}
     for name, advertisement in topology.advertised_of(settings).items():
-        if name in found:
-            carrier = devices.get(name, found[name])
+        if name in local_ports:
+            carrier = devices.get(name, local_ports[name])
             source = virtual_link_local(settings.cluster_id, name).ip
             mac = mac_of(carrier)
-            ports[name] = AdvertisedPort(advertisement, source, found[name].index, carrier.name, carrier.index, mac)
+            ports[name] = AdvertisedPort(
+                advertisement, source, local_ports[name].index, carrier.name, carrier.index, mac
+            )
     return Advertiser(ports, AdvertisingSocket() if ports else None)

@@ -44,23 +44,23 @@ from .worker_clients import (
 
 #: An unproven incarnation is answered at most this often on a path, s.
 PROOF_INTERVAL_S = 0.01
-#: A clone is answered at most this often on a path, s: a recording must not make us flood the network.
+#: A clone is answered at most this often on a path, s: a replay must not make us flood the network.
 CLONE_ANSWER_INTERVAL_S = 0.2
 #: A clone is recorded at most this often, s.
-CLONE_NOTED_INTERVAL_S = 60.0
+CLONE_LOG_INTERVAL_S = 60.0
 #: A reference address counts as reached if it was heard within this time, s.
-REFERENCE_FRESH_S = 12.0
+REFERENCE_TIMEOUT_S = 12.0
 #: Reads per second that drain the queue of an unwatched port.
-READS = 8
+READS_PER_TICK = 8
 #: Maximum unicast announcements per port at a time: ARP inspection counts them too.
 MAX_UNICAST = 6
 #: Conflicts of addresses are reported to the core at most this often per port and MAC, s.
-SEEN_INTERVAL_S = 0.004
+ADDRESS_REPORT_INTERVAL_S = 0.004
 
 
 @dataclass(slots=True)
 class WatchedPort:
-    """A port by which the peer is watched: its packet socket and the frames of its addresses.
+    """A port on which the peer's addresses are probed: its packet socket and the frames of its addresses.
 
     :param addresses: the probed addresses, whose answers are evidence.
     :param shared: all shared addresses; any other user of one is a conflict.
@@ -89,7 +89,7 @@ def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, 
     former = {}
     for plan in plans:
         paths[plan.name] = UdpPath(plan.name, plan.tag, plan.ends)
-        before = plan.former or (old.ends_before(plan.name, plan.ends) if old else None)
+        before = plan.former or (old.former_ends(plan.name, plan.ends) if old else None)
         if before is not None:
             former[plan.name] = UdpPath(plan.name, plan.tag, before)
     return paths, former
@@ -103,7 +103,7 @@ class NodeRuntime:
     :param link_index: index of every port under a path or an address, by name.
     :param hear_additions: switches the kernel's notifications of added addresses on or off.
     :param missing: ports with networks or aliases that this machine does not have.
-    :param asking: unwatched ports on which only reference addresses are probed.
+    :param reference_ports: unwatched ports on which only reference addresses are probed.
     :param on_evicted: called, possibly repeatedly, when this gateway has been evicted.
     :param former: paths on the old addresses of changed links; used until the peer is heard on the new ones.
     """
@@ -111,7 +111,7 @@ class NodeRuntime:
     membership: Membership
     core: Core
 
-    # The way to the peer
+    # Heartbeat paths
     codec: Codec
     udp: dict[str, UdpPath]
     ethernet: dict[str, EthernetPath]
@@ -125,7 +125,7 @@ class NodeRuntime:
     link_index: dict[str, int]
     references: frozenset[str]
     missing: tuple[str, ...] = ()
-    asking: Mapping[str, WatchedPort] = field(default_factory=dict)
+    reference_ports: Mapping[str, WatchedPort] = field(default_factory=dict)
     announcer: Announcer
     advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
 
@@ -146,7 +146,7 @@ class NodeRuntime:
         self.announce_waits = False  #: an announcement waits for frames that are still being built
         self.stale = False  #: a port has changed, so the membership must be applied again
         self._proof_sent: dict[str, float] = {}
-        self._clone_noted = self.clone_at = float("-inf")
+        self._clone_logged_at = self.clone_at = float("-inf")
         self._clone_answered: dict[str, float] = {}
         self.reconciler = Reconciler(self.requests, self.lease, self.writer)
         #: The kind of device that a port is part of, by port.
@@ -155,31 +155,31 @@ class NodeRuntime:
         self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # not probed yet, which is not a fault
-        self.unasked = False
+        self.references_unprobed = False
         self._seen: dict[tuple[str, bytes], float] = {}
         self._kept_macs: dict[str, str] = {}
         self._reported_reserved = 0
         self._claimed_at = 0.0
         self.renewal_slowest_s = 0.0
 
-    def ends_before(self, name: str, ends: UdpEnds) -> UdpEnds | None:
-        """Return the ends of a path over which the peer is heard, if they are not these."""
-        found = self.udp.get(name)
+    def former_ends(self, name: str, ends: UdpEnds) -> UdpEnds | None:
+        """Return the addresses on which the peer is still heard over a path, if they differ from ``ends``."""
+        path = self.udp.get(name)
         former = self.former.get(name)
         if former is not None and not former.quiet:
-            found = former
-        return found.ends if found is not None and found.ends != ends else None
+            path = former
+        return path.ends if path is not None and path.ends != ends else None
 
-    def holds(self) -> bool:
-        """Return whether this gateway is active, and its addresses wait for nothing any more."""
+    def holds_addresses(self) -> bool:
+        """Return whether this gateway is active and has claimed its addresses."""
         return self.core.role is Role.ACTIVE and self.core.renewed_at is not None
 
     # Input ----------------------------------------------------------------------------------------------
 
     def receive_udp(self, path: UdpPath) -> None:
         for data in path.receive():
-            if not self._message(path.name, path.tag, data):
-                self._refused(path.name, data, path.send)
+            if not self._accept_datagram(path.name, path.tag, data):
+                self._check_eviction(path.name, data, path.send)
             elif path.name in self.former:
                 self.former[path.name].quiet = path is self.udp[path.name]
 
@@ -191,62 +191,64 @@ class NodeRuntime:
         for frame in port.wire.receive():
             if isinstance(frame, HeartbeatFrame):
                 path = self.ethernet.get(port.name)
-                if path is not None and self._message(path.name, path.tag, frame.payload):
+                if path is not None and self._accept_datagram(path.name, path.tag, frame.payload):
                     # Use the signed MAC: the frame's source address can be forged.
                     mac = self.core.peer_mac(port.name)
                     path.peer_mac = mac if any(mac) else None
                 else:
-                    self._refused(port.name, frame.payload, lambda answer: port.wire.send_heartbeat(answer, None))
+                    self._check_eviction(
+                        port.name, frame.payload, lambda answer: port.wire.send_heartbeat(answer, None)
+                    )
                 continue
             if isinstance(frame, AddressClaim):
                 if frame.address in self.references:
                     self._reference_at = now
-                asked = frame.address in port.addresses
-                if asked or (frame.address in port.shared and frame.mac not in peers):
+                probed = frame.address in port.addresses
+                if probed or (frame.address in port.shared and frame.mac not in peers):
                     last = self._seen.get((port.name, frame.mac), float("-inf"))
-                    if now - last >= SEEN_INTERVAL_S:
+                    if now - last >= ADDRESS_REPORT_INTERVAL_S:
                         if len(self._seen) > 256:
                             self._seen.clear()
                         self._seen[port.name, frame.mac] = now
                         # Our own frames are not received, so the virtual MAC is the peer.
                         mac = peer_mac or frame.mac if frame.mac in peers else frame.mac
-                        self.tell(events.AddressSeen(port.name, mac, frame.address))
+                        self.dispatch(events.AddressSeen(port.name, mac, frame.address))
                     continue
             if frame.mac not in peers and frame.mac[0] & 1 == 0:  # a multicast MAC is not a host
-                self.tell(events.StrangerSeen(port.name, frame.mac))
+                self.dispatch(events.OtherHostSeen(port.name, frame.mac))
 
-    def _message(self, name: str, tag: int, data: bytes) -> bool:
+    def _accept_datagram(self, name: str, tag: int, data: bytes) -> bool:
         now = boot_time_s()
-        found = self.codec.decode(data, tag, now)
-        if isinstance(found, Received):
-            self.tell(events.Heard(name, found.beat, found.rtt_s, found.stale, found.echo_at))
+        result = self.codec.decode(data, tag, now)
+        if isinstance(result, Received):
+            self.dispatch(events.Heard(name, result.beat, result.rtt_s, result.stale, result.echo_at))
             return True
-        if found is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_INTERVAL_S:
+        if result is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_INTERVAL_S:
             self._proof_sent[name] = now
             self._send(MessageType.BEAT, only=(name,))
-        elif isinstance(found, Clone):
-            self._clone(name, found, now)
+        elif isinstance(result, Clone):
+            self._challenge_clone(name, result, now)
         return False
 
-    def _refused(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
+    def _check_eviction(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
         """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
-        if self.eviction.heard(data, self.codec.incarnation):
+        if self.eviction.is_notice_for_us(data, self.codec.incarnation):
             self.on_evicted()
         elif answer := self.eviction.answer(data, path, boot_time_s()):
             send(answer)
 
-    def _clone(self, name: str, found: Clone, now: float) -> None:
+    def _challenge_clone(self, name: str, clone: Clone, now: float) -> None:
         """Challenge a sender with our own identity: it is a clone, or a replay of an earlier run."""
         path = next((path for path in self.ethernet.values() if path.name == name), None)
         if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_INTERVAL_S:
             self._clone_answered[name] = now
-            beat = self._beat(MessageType.ANSWER, HandoverReason.REQUEST)
-            path.send_to_group(self.codec.encode(beat, path.tag, now, response=found.challenge))
-        if found.proven and path is not None:
-            self.tell(events.CloneHeard(name))
+            beat = self._build_heartbeat(MessageType.ANSWER, HandoverReason.REQUEST)
+            path.send_to_group(self.codec.encode(beat, path.tag, now, response=clone.challenge))
+        if clone.proven and path is not None:
+            self.dispatch(events.CloneHeard(name))
         self.clone_at = now
-        if now - self._clone_noted > CLONE_NOTED_INTERVAL_S:
-            self._clone_noted = now
+        if now - self._clone_logged_at > CLONE_LOG_INTERVAL_S:
+            self._clone_logged_at = now
             self.writer.record(
                 "clone",
                 "critical",
@@ -259,40 +261,40 @@ class NodeRuntime:
                 ),
             )
 
-    def netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
+    def handle_netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
         """Handle carrier and address events, and repair unexpected changes."""
-        active = self.holds()
-        wrong = False
+        active = self.holds_addresses()
+        needs_repair = False
         for kind, _sequence, body in messages:
             if kind in (RTM_NEWLINK, RTM_DELLINK):
-                self._link_event(kind, body)
+                self._handle_link_message(kind, body)
             elif kind in (RTM_NEWADDR, RTM_DELADDR):
                 self.reconciler.due_at = float("-inf")
-                if (active or kind == RTM_NEWADDR) and not wrong:
-                    found = kernel_address(body)
-                    wrong = found is not None and found.address in self.reconciler.shared
-        if wrong:  # once, however many there are
+                if (active or kind == RTM_NEWADDR) and not needs_repair:
+                    address = kernel_address(body)
+                    needs_repair = address is not None and address.address in self.reconciler.shared
+        if needs_repair:  # once, however many there are
             self.reconcile()
 
-    def _link_event(self, kind: int, body: memoryview) -> None:
+    def _handle_link_message(self, kind: int, body: memoryview) -> None:
         link = kernel_link(body)
         if link is None:
             return
         for name, known in self.link_index.items():
             if known == link.device:
-                self.tell(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
+                self.dispatch(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
                 if kind == RTM_DELLINK:
                     self.with_carrier.discard(name)
                     self.stale = True
                 else:
-                    self.take_link(name, link)
+                    self.record_link(name, link)
                 return
         if kind == RTM_NEWLINK and link.name in self.link_index:
             self.stale = True
         elif kind == RTM_DELLINK:  # perhaps a virtual MAC's
             self.stale |= any(device == link.device for device, _address in self.lease.keys)
 
-    def take_link(self, name: str, link: KernelLink) -> None:
+    def record_link(self, name: str, link: KernelLink) -> None:
         """Record a port's carrier, master device and MAC."""
         if link.carrier:
             self.with_carrier.add(name)
@@ -302,7 +304,7 @@ class NodeRuntime:
         if link.part_of:
             self.enslaved[name] = link.part_of
         # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
-        port = self.watched.get(name) or self.asking.get(name)
+        port = self.watched.get(name) or self.reference_ports.get(name)
         if port is not None and len(link.mac) == 6 and link.mac != port.mac:  # a tunnel has none, or an IP address
             port.mac = port.wire.mac = link.mac
             self.stale = True
@@ -313,19 +315,19 @@ class NodeRuntime:
         self.reconcile()
 
     def reconcile(self) -> None:
-        """Compare the shared addresses in the kernel with what the role demands, and repair the difference."""
+        """Compare the shared addresses in the kernel with what the role requires, and repair the difference."""
         core = self.core
         now = boot_time_s()
         if core.restart.over:
             return  # this agent ends, and the addresses have their long lease
-        if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds()):
+        if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
             return  # the kernel may have them from this agent's predecessor
-        if self.holds() and core.lapsed(now + 0.05):
+        if self.holds_addresses() and core.is_lease_expired(now + 0.05):
             return  # lapsed, or about to: the core decides, never the reconciler
         try:
-            if self.reconciler.run(self.holds(), now):
+            if self.reconciler.run(self.holds_addresses(), now):
                 self._announce()
-        except NetworkError as error:  # the port has just gone: look at everything again
+        except NetworkError as error:  # the port has just gone, so the membership is applied again
             self.stale = True
             self.writer.record(
                 "mend_failed", "warning", Sentence("A shared address could not be restored: %(why)s", why=error.message)
@@ -346,13 +348,13 @@ class NodeRuntime:
         if now >= self.advertiser.due:
             self.advertiser.step(now)
 
-    def take_leave(self) -> None:
+    def withdraw_router_if_alone(self) -> None:
         """Before shutdown, withdraw the IPv6 router if no peer can take over."""
         core = self.core
         if core.peer_at is None or boot_time_s() - core.peer_at > core.plan.timing.path_down_s:
-            self.advertiser.take_leave()
+            self.advertiser.withdraw_router()
 
-    def tell(self, event: events.Event) -> None:
+    def dispatch(self, event: events.Event) -> None:
         """Pass an event to the core and perform its effects."""
         if effects := self.core.handle(event, boot_time_s()):
             self.perform(effects)
@@ -363,7 +365,7 @@ class NodeRuntime:
                 case events.Send():
                     self._send(effect.kind, effect.motive, effect.paths)
                 case events.ProbeAddresses():
-                    self._ask()
+                    self._probe_addresses()
                 case events.Claim():
                     self._claim(effect)
                 case events.Release():
@@ -378,30 +380,32 @@ class NodeRuntime:
                     self._reserve(effect.upto)
                 case events.PromoteData():
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
-                        self.tell(events.DataPromoted(effect.term, False, Sentence("the replicator is not running")))
+                        self.dispatch(
+                            events.DataPromoted(effect.term, False, Sentence("the replicator is not running"))
+                        )
                 case events.KeepData():
-                    if not self.database.keep(effect.term, effect.lease_s):
-                        self.tell(events.DataKept(False))
+                    if not self.database.extend_lease(effect.term, effect.lease_s):
+                        self.dispatch(events.DataKept(False))
                 case events.YieldData():
-                    if not self.database.give_up(effect.bulk):
-                        self.tell(events.DataYielded(False, Sentence("the replicator is not running")))
+                    if not self.database.stop_writes(effect.bulk):
+                        self.dispatch(events.DataYielded(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
                     self.database.demote()
                 case events.SetSynchronous():
                     if not self.database.set_synchronous(effect.on):
-                        self.tell(events.SynchronousSet(None))
+                        self.dispatch(events.SynchronousSet(None))
                 case events.PrepareServices():
                     if not self.services.go(BEFORE_ACTIVE, self.core.why, effect.term):
-                        self.tell(events.ServicesReady(effect.term, False))
+                        self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():
                     if not self.services.go(BEFORE_PASSIVE, effect.why, self.core.term):
-                        self.tell(events.ServicesReady(self.core.term, True))
+                        self.dispatch(events.ServicesReady(self.core.term, True))
                 case events.KeepServices():
                     self.services.go(ACTIVE, self.core.why, self.core.term, released=True)
                 case events.AskArbiter():
                     cluster_id = self.membership.settings.cluster_id
                     if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
-                        self.tell(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
+                        self.dispatch(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
                 case events.LeaveArbiter():
                     self.arbiter.leave()
                 case events.Note():
@@ -412,15 +416,15 @@ class NodeRuntime:
     def _send(
         self, kind: MessageType, motive: HandoverReason = HandoverReason.REQUEST, only: tuple[str, ...] = ()
     ) -> None:
-        beat = self._beat(kind, motive)
+        beat = self._build_heartbeat(kind, motive)
         now = boot_time_s()
         paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
         # All are signed first: they arrive together then, and wake the peer once.
-        volley = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
-        for path, datagram in volley:
+        datagrams = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
+        for path, datagram in datagrams:
             path.send(datagram)
 
-    def _beat(self, kind: MessageType, motive: HandoverReason) -> Heartbeat:
+    def _build_heartbeat(self, kind: MessageType, motive: HandoverReason) -> Heartbeat:
         return self.core.beat(kind, motive, self.watched, self.forwards)
 
     def _claim(self, effect: events.Claim) -> None:
@@ -433,7 +437,7 @@ class NodeRuntime:
                 self.lease.release()
             self._forget_term()
             self.hear_additions(True)
-            self.tell(events.Refused(error.message))
+            self.dispatch(events.Refused(error.message))
             return
         self._announce()
         announced_at = boot_time_s()
@@ -451,7 +455,7 @@ class NodeRuntime:
         self._claimed_at = announced_at
         if core.peer is None or not core.peer_was_active or self.announce_waits:
             return
-        # A passive peer's heartbeats are no such sign, but its grant is: it follows the release at once.
+        # A passive peer's heartbeats do not show that it served. Its grant does: it follows the release at once.
         heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
         last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
         if last_sign > before:
@@ -484,8 +488,10 @@ class NodeRuntime:
     def remember_term(self, term: Term) -> None:
         """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
         try:
-            asked = self.core.preference.asked
-            self.term_memory.remember(ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, asked))
+            requested = self.core.preference.asked
+            self.term_memory.remember(
+                ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, requested)
+            )
         except OSError as error:
             self.writer.record(
                 "reign_not_remembered",
@@ -523,7 +529,7 @@ class NodeRuntime:
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
         self.services.pet(before)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
-        self.tell(events.Renewed(after))
+        self.dispatch(events.Renewed(after))
         self._report_refusals()
         if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
             self._announce()  # addresses that the kernel accepts again
@@ -532,10 +538,10 @@ class NodeRuntime:
         """Report an address that the kernel has refused twice. A single refusal may be transient."""
         if self.lease.refused or self.core.health.causes:
             again = any(refusal.times > 1 for refusal in self.lease.refused.values())
-            self.tell(events.HealthReport(REFUSED, again))
+            self.dispatch(events.HealthReport(REFUSED, again))
 
     def _extend(self, lease_s: float) -> None:
-        """Lease all addresses for longer: this agent ends, and the next one goes on with them."""
+        """Extend the lease of all addresses over a restart of the agent."""
         try:
             self.lease.hold_for(int(lease_s))
         except NetworkError as error:
@@ -543,13 +549,13 @@ class NodeRuntime:
                 "renew_failed", "critical", Sentence("The lease could not be extended: %(why)s", why=error.message)
             )
             return
-        self.tell(events.Renewed(boot_time_s(), extended=True))
+        self.dispatch(events.Renewed(boot_time_s(), extended=True))
 
-    def _ask(self) -> None:
+    def _probe_addresses(self) -> None:
         for port in self.watched.values():
             sent = [port.wire.send(probe) for probe in port.frames.probes]
             if len(sent) < len(port.addresses) or not all(sent):
-                self.tell(events.NotAsked(port.name))
+                self.dispatch(events.ProbeNotSent(port.name))
 
     def _announce(self, again: bool = False) -> None:
         built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
@@ -580,26 +586,31 @@ class NodeRuntime:
             path.open()
         if self.writer.reserved != self._reported_reserved:
             self._reported_reserved = self.writer.reserved
-            self.tell(events.TermsReserved(self._reported_reserved))
+            self.dispatch(events.TermsReserved(self._reported_reserved))
         if self.references or self.core.health.causes:
-            self._ask_references(now)
+            self._probe_references(now)
 
-    def _ask_references(self, now: float) -> None:
+    def _probe_references(self, now: float) -> None:
         # These sockets are not polled, so upstream broadcasts do not wake the loop.
-        frames = (frame for port in self.asking.values() for _ in range(READS) for frame in port.wire.receive())
+        frames = (
+            frame
+            for port in self.reference_ports.values()
+            for _ in range(READS_PER_TICK)
+            for frame in port.wire.receive()
+        )
         if self.references & {frame.address for frame in frames if isinstance(frame, AddressClaim)}:
             self._reference_at = now
-        ports = (*self.watched.values(), *self.asking.values())
-        asked = [port.wire.send(probe) for port in ports for probe in port.frames.references]
+        ports = (*self.watched.values(), *self.reference_ports.values())
+        sent = [port.wire.send(probe) for port in ports for probe in port.frames.references]
         wanted = bool(self.references and self.frames)
-        self.unasked = wanted and not asked
-        bad = wanted and now - self._reference_at > REFERENCE_FRESH_S
-        self.tell(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
+        self.references_unprobed = wanted and not sent
+        bad = wanted and now - self._reference_at > REFERENCE_TIMEOUT_S
+        self.dispatch(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
 
     def set_frames(self, frames: dict[str, PortFrames]) -> None:
         """Install newly built frames, and send the announcements that waited for them."""
         self.frames = frames
-        for name, port in (*self.watched.items(), *self.asking.items()):
+        for name, port in (*self.watched.items(), *self.reference_ports.items()):
             port.frames = frames[name]
         if self.announce_waits and self.core.role is Role.ACTIVE:
             self._announce()
@@ -608,19 +619,19 @@ class NodeRuntime:
         """Close every socket. Addresses are not touched."""
         for path in (*self.udp.values(), *self.former.values()):
             path.close()
-        for port in (*self.watched.values(), *self.asking.values()):
+        for port in (*self.watched.values(), *self.reference_ports.values()):
             port.wire.close()
         self.announcer.close()
         self.advertiser.close()
 
 
-def take_turn(runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
+def run_turn(runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
     """Run one turn of the loop or the simulator: detect a stall since ``due``, read all input, then run timers.
 
     Input comes first, so that no renewal overlooks a message of the peer (hard case ``stalls``).
     """
     if runtime is not None and now - due > runtime.core.plan.timing.late_s:
-        runtime.perform(runtime.core.ran_late(now - due, now))
+        runtime.perform(runtime.core.recover_from_stall(now - due, now))
     for reader in readers:
         reader()
     if runtime is not None:

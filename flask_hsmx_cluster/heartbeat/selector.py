@@ -14,7 +14,7 @@ from ..errors import AgentUnavailable
 from ..sentence import Sentence
 
 T = TypeVar("T")
-#: Calls from other threads carried out in one turn.
+#: Maximum number of calls from other threads per turn.
 CALLS_PER_TURN = 8
 #: More than the loop has descriptors. Without a limit, Python allocates room for 1023 at each poll.
 READY_PER_TURN = 40
@@ -37,7 +37,7 @@ class Selector:
         self._calls: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
         self._wakeup = os.eventfd(0, os.EFD_NONBLOCK)
         self._closed = False
-        self.register(self._wakeup, self._woken)
+        self.register(self._wakeup, self._clear_wakeup)
 
     # For other threads ----------------------------------------------------------------------------------
 
@@ -85,13 +85,13 @@ class Selector:
     def wait(self, timeout_s: float) -> list[Callable[[], None]]:
         """Return the readers of the readable descriptors.
 
-        A poll that a stop signal outlasted finds nothing: then it is asked again (hard case ``stalls``).
+        A poll that timed out while the process was stopped returns nothing, so it is repeated (hard case ``stalls``).
         """
         ready = self._epoll.poll(timeout_s, READY_PER_TURN) or self._epoll.poll(0, READY_PER_TURN)
         return [self._readers[descriptor] for descriptor, _mask in ready if descriptor in self._readers]
 
-    def carry_out(self) -> None:
-        """Do some of the work that waits; the rest ends the next wait at once."""
+    def run_calls(self) -> None:
+        """Run a limited number of pending calls. If more are pending, the next wait returns at once."""
         if not self._calls:
             return
         for _ in range(min(len(self._calls), CALLS_PER_TURN)):
@@ -105,12 +105,12 @@ class Selector:
             self.wake()
 
     def register(self, descriptor: int, reader: Callable[[], None]) -> None:
-        """Have a descriptor read from now on."""
+        """Call ``reader`` whenever the descriptor is readable."""
         self._readers[descriptor] = reader
         self._epoll.register(descriptor, select.EPOLLIN)
 
     def register_once(self, descriptor: int | None, reader: Callable[[], None]) -> None:
-        """Register a descriptor unless it is, or there is none."""
+        """Register a descriptor, unless it is None or already registered."""
         if descriptor is not None and descriptor not in self._readers:
             self.register(descriptor, reader)
 
@@ -128,11 +128,11 @@ class Selector:
         self._readers = {key: other for key, other in self._readers.items() if other != reader}
 
     def keep_only(self, kept: Collection[int | None]) -> None:
-        """Forget all descriptors but these, and the one that wakes."""
+        """Unregister all descriptors except these and the wake-up descriptor."""
         for descriptor in self._readers.keys() - {*kept, self._wakeup}:
             del self._readers[descriptor]
             with contextlib.suppress(OSError):  # closed sockets unregister themselves
                 self._epoll.unregister(descriptor)
 
-    def _woken(self) -> None:
+    def _clear_wakeup(self) -> None:
         os.eventfd_read(self._wakeup)

@@ -89,12 +89,12 @@ class TermMemory:
         """Return this node's term in this cluster that has not ended since the machine started, if there is one."""
         try:
             written = json.loads(self.path.read_bytes())
-            found = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
+            term = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
             boot_id = written["boot_id"]
         except (OSError, ValueError, KeyError, TypeError, RecursionError):
             return None
-        sound = type(found.term) is int and 0 < found.term <= MAX_TERM and type(found.asked) is bool
-        return found if sound and (boot_id, found.node, found.cluster) == (self._boot_id, node, cluster) else None
+        valid = type(term.term) is int and 0 < term.term <= MAX_TERM and type(term.asked) is bool
+        return term if valid and (boot_id, term.node, term.cluster) == (self._boot_id, node, cluster) else None
 
 
 def _own_directory(link: Path) -> Path:
@@ -105,8 +105,8 @@ def _own_directory(link: Path) -> Path:
     with contextlib.suppress(OSError):
         directory = link.readlink()
         directory.mkdir(0o700, exist_ok=True)
-        found = directory.lstat()
-        if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077:
+        status = directory.lstat()
+        if stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o077:
             return directory
     directory = SHARED_MEMORY / f"hsmx-cluster-{secrets.token_hex(16)}"
     try:
@@ -118,8 +118,8 @@ def _own_directory(link: Path) -> Path:
     return directory
 
 
-def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
-    """Reserve this run's first terms on disk, before any could be needed; a restart burns what was left.
+def reserve_initial_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
+    """Reserve this run's first terms on disk, before any is needed. A restart skips the unused ones.
 
     :param draw: returns a random number below its argument.
     :return: the first and the last one on disk.
@@ -139,7 +139,7 @@ def stock_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbe
         return first, first - 1
 
 
-def start_of(
+def start_conditions(
     node: str,
     terms: tuple[int, int],
     last: ActiveTerm | None,
@@ -152,9 +152,9 @@ def start_of(
 ) -> Start:
     """Return the core's start conditions after a boot, an agent restart, or the creation of a cluster.
 
-    :param terms: as :func:`stock_terms` returned them.
+    :param terms: as :func:`reserve_initial_terms` returned them.
     :param last: the term in which this gateway was active when its agent ended, since the machine started.
-    :param valid_s: how long the kernel keeps the addresses still, s.
+    :param valid_s: the remaining lease of the addresses, s.
     :param hold_s: how long to listen after a boot of the machine, s.
     """
     adopted = last if valid_s > 0 else None

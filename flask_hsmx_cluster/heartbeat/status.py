@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 #: Loss above this is an alarm, percent.
 LOSS_ALARM_PERCENT = 5.0
 #: A clone is shown this long after it was last heard, s.
-CLONE_SHOWN_S = 600.0
+CLONE_ALARM_DURATION_S = 600.0
 #: Delay before unreplicated writes raise an alarm, s. The peer may just be restarting.
-DEGRADED_ALARM_S = 5.0
+DEGRADED_ALARM_DELAY_S = 5.0
 
 NO_CLUSTER = Sentence("This gateway is not in a cluster.")
 ROLE_NAMES: dict[Role, RoleName] = {Role.PASSIVE: "passive", Role.ACTIVE: "active"}
-PHASE_WORDS = {
+PHASE_TEXTS = {
     Phase.LISTENING: Sentence("This gateway has just started. It does not take over during its start-up delay."),
     Phase.FOLLOWING: Sentence("This gateway is passive and receives heartbeats from the active gateway."),
     Phase.SUSPECTING: Sentence("This gateway receives no heartbeats and is probing every link."),
@@ -40,23 +40,23 @@ PHASE_WORDS = {
     Phase.LEADING: Sentence("This gateway holds the virtual IPs and serves guests."),
 }
 
-ARBITER_WORDS = {
+ARBITER_USE_TEXTS = {
     ArbiterUse.NONE: Sentence("not used"),
     ArbiterUse.ASKED: Sentence("not required"),
     ArbiterUse.REQUIRED: Sentence("required"),
 }
 
-LINK_WORDS = {
+LINK_NAMES = {
     "sync": Sentence("the sync link"),
     "backup": Sentence("the backup link"),
     "service": Sentence("the guest network link"),
 }
 
 
-def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[Alarm]:
+def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterator[Alarm]:
     """Yield the alarm conditions that hold now."""
     core = runtime.core
-    if now - runtime.clone_at < CLONE_SHOWN_S:
+    if now - runtime.clone_at < CLONE_ALARM_DURATION_S:
         yield Alarm(
             "clone",
             "critical",
@@ -64,19 +64,21 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
                 "Another machine with this gateway's identity is running. This gateway does not take over "
                 "until it stops."
             )
-            if core.clone_near()
+            if core.is_clone_alive()
             else Sentence("Another machine uses this gateway's identity."),
             Sentence("If this disk was copied, run `flask cluster leave --force` on the copy and join it again."),
         )
-    if core.terms.used_up():
+    if core.terms.is_exhausted():
         yield Alarm(
             "terms",
             "critical",
             Sentence("Failover is disabled: the term counter is exhausted."),
             Sentence("Leave the cluster on both gateways, then create it again."),
         )
-    away = core.restart.peer_away() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.peer_fresh()
-    if away:
+    peer_restarting = (
+        core.restart.is_peer_restarting() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.is_peer_fresh()
+    )
+    if peer_restarting:
         yield Alarm(
             "restart",
             "warning",
@@ -176,8 +178,8 @@ def alarms(runtime: NodeRuntime, now: float, known: DataFreshness) -> Iterator[A
             Sentence("Check PostgreSQL on this gateway."),
         )
     yield from _data_alarms(runtime, now)
-    yield from _stale_alarms(core, known)
-    if core.phase in (Phase.HOLDING, Phase.WAITING) and not away:
+    yield from _stale_alarms(core, freshness)
+    if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
         yield Alarm(
             "hold",
             "critical",
@@ -197,8 +199,8 @@ def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
             "warning",
             Sentence(
                 "The two gateways use the arbiter differently: %(here)s here, %(there)s on %(peer)s.",
-                here=ARBITER_WORDS[core.arbiter.use],
-                there=ARBITER_WORDS[peer.arbiter],
+                here=ARBITER_USE_TEXTS[core.arbiter.use],
+                there=ARBITER_USE_TEXTS[peer.arbiter],
                 peer=core.plan.peer_name,
             ),
             Sentence("Give HSMX_CLUSTER_ARBITER and HSMX_CLUSTER_ARBITER_REQUIRED the same values on both gateways."),
@@ -207,7 +209,7 @@ def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
 
 def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
-    down = [name for name, path in core.paths.items() if _state(core, path, now) == "down"]
+    down = [name for name, path in core.paths.items() if _path_state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
         yield Alarm(
             "peer",
@@ -219,12 +221,12 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             ),
         )
         return
-    most_s = core.plan.timing.path_down_s
-    if core.peer_at is None or now - core.peer_at > most_s / 2 or now - core.contact_since <= most_s:
+    path_down_s = core.plan.timing.path_down_s
+    if core.peer_at is None or now - core.peer_at > path_down_s / 2 or now - core.contact_since <= path_down_s:
         return  # the peer is just leaving or returning, so single paths cannot be judged yet
     cuts_data = core.plan.data and all(name in down for name, path in core.paths.items() if path.path.direct)
     for name in down:
-        text = Sentence("No heartbeats arrive over %(link)s.", link=LINK_WORDS.get(name, name))
+        text = Sentence("No heartbeats arrive over %(link)s.", link=LINK_NAMES.get(name, name))
         is_critical = cuts_data and name == "sync"
         yield Alarm(
             f"path_{name}",
@@ -241,7 +243,7 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                 Sentence(
                     "%(loss)s %% of the heartbeats over %(link)s are lost.",
                     loss=f"{loss:.0f}",
-                    link=LINK_WORDS.get(name, name),
+                    link=LINK_NAMES.get(name, name),
                 ),
                 Sentence("Check the cable and the switch port."),
             )
@@ -253,7 +255,7 @@ def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
         return
     peer = core.plan.peer_name
     causes = core.peer.causes
-    silent_ports = {path.path.port for path in core.paths.values() if _state(core, path, now) == "down"}
+    silent_ports = {path.path.port for path in core.paths.values() if _path_state(core, path, now) == "down"}
     for index, name in enumerate(core.plan.ports):
         if name not in silent_ports:
             continue
@@ -283,10 +285,10 @@ def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
 def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
     since = degraded_since(core)
-    heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_S
+    heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_DELAY_S
     follower = runtime.database.follower
     being_filled = heard and follower is not None and not follower["filled"]
-    if since is not None and now - since > DEGRADED_ALARM_S and not being_filled:
+    if since is not None and now - since > DEGRADED_ALARM_DELAY_S and not being_filled:
         yield Alarm(
             "degraded",
             "critical",
@@ -302,9 +304,9 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         )
 
 
-def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
+def _stale_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
     peer = core.plan.peer_name
-    since = known.in_step_at[:16].replace("T", " ")
+    since = freshness.in_step_at[:16].replace("T", " ")
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
     if core.passive.waits_for_data():
         yield Alarm(
@@ -342,13 +344,13 @@ def _stale_alarms(core: Core, known: DataFreshness) -> Iterator[Alarm]:
 def degraded_since(core: Core) -> float | None:
     """Return since when (boot time, s) an active gateway of two writes alone; None if it does not."""
     data = core.data
-    two = core.plan.data and core.plan.synchronous and core.plan.peer
-    if not (two and core.role is Role.ACTIVE and data.writable and not data.synchronous):
+    is_synchronous_pair = core.plan.data and core.plan.synchronous and core.plan.peer
+    if not (is_synchronous_pair and core.role is Role.ACTIVE and data.writable and not data.synchronous):
         return None
     return core.since if data.degraded_since is None else data.degraded_since
 
 
-def _state(core: Core, path: PathEvidence, now: float) -> str:
+def _path_state(core: Core, path: PathEvidence, now: float) -> str:
     if path.heard_at is None:
         return "down" if now - core.began > 3 * core.plan.timing.path_down_s else "unknown"
     return "down" if path.silent_s(now) > core.plan.timing.path_down_s else "up"
@@ -359,7 +361,7 @@ def snapshot(
     registry: AlarmRegistry,
     maintenance_left_s: int | None,
     dropped: int,
-    known: DataFreshness,
+    freshness: DataFreshness,
 ) -> Snapshot:
     """Return the heartbeat's part of the verb ``status``."""
     if runtime is None:
@@ -402,17 +404,17 @@ def snapshot(
             "phase": core.phase.name.lower(),
             "phase_text": _phase_text(core),
             "maintenance_left_s": maintenance_left_s,
-            "health": _health(frozenset(core.health.causes), core),
+            "health": _health_status(frozenset(core.health.causes), core),
         },
-        "peer": _peer(core, now),
-        "paths": [_path(runtime, path, now) for path in core.paths.values()],
-        "virtual_ips": [_virtual_ip(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
-        "router_advertisements": runtime.advertiser.as_dicts(now),
+        "peer": _peer_status(core, now),
+        "paths": [_path_status(runtime, path, now) for path in core.paths.values()],
+        "virtual_ips": [_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
+        "router_advertisements": runtime.advertiser.status(now),
         "alarms": registry.as_dicts(now),
         "pair_proofs": list(pair_proofs(core, now)),
-        "preference": _preference(core),
-        "data": _data(runtime, now, known),
-        "arbiter": core.arbiter.word.name.lower() if core.arbiter.word is not None else None,
+        "preference": _preference_status(core),
+        "data": _commit_status(runtime, now, freshness),
+        "arbiter": core.arbiter.reply.name.lower() if core.arbiter.reply is not None else None,
         "counters": {
             **{refusal.value: 0 for refusal in DropReason},
             **runtime.codec.counters,
@@ -423,7 +425,7 @@ def snapshot(
     }
 
 
-def _health(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
+def _health_status(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
     return [
         {
             "key": f"{cause.kind.name.lower()}_{cause.port}",
@@ -434,7 +436,7 @@ def _health(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
     ]
 
 
-def _peer(core: Core, now: float) -> PeerStatus | None:
+def _peer_status(core: Core, now: float) -> PeerStatus | None:
     if not core.plan.peer:
         return None
     beat = core.peer
@@ -445,17 +447,17 @@ def _peer(core: Core, now: float) -> PeerStatus | None:
         "role": ROLE_NAMES[beat.role] if beat and fresh else "unknown",
         "heard_ms": None if core.peer_at is None else round((now - core.peer_at) * 1000, 1),
         "patience_ms": round(core.stalls.dead_time_s() * 1000),
-        "health": _health(beat.causes, core) if beat and fresh else [],
+        "health": _health_status(beat.causes, core) if beat and fresh else [],
         "maintenance": bool(beat and fresh and beat.maintenance),
         "revision": beat.revision if beat else 0,
         "term": beat.term.counter if beat else 0,
     }
 
 
-def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
+def _path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
     core = runtime.core
     udp = runtime.udp.get(path.path.name)
-    state = _state(core, path, now)
+    state = _path_state(core, path, now)
     why = ""
     if state == "down":
         why = (udp.problem if udp else "") or Sentence("no heartbeats arrive")
@@ -473,11 +475,11 @@ def _path(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
     }
 
 
-def _virtual_ip(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
+def _virtual_ip_status(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
     core = runtime.core
     held = core.role is Role.ACTIVE and core.renewed_at is not None
     refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
-    reading, text = _reading(core, core.ports[vip.port], held, now)
+    reading, text = _describe_virtual_ip(core, core.ports[vip.port], held, now)
     if held and (why := refusals.get(str(vip.address.ip))):
         held = False
         reading = "refused"
@@ -485,7 +487,7 @@ def _virtual_ip(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPSt
     return {"address": str(vip.address), "port": vip.port, "held": held, "reading": reading, "text": text}
 
 
-def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
+def _describe_virtual_ip(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
     if port.conflict(now):
         return "conflict", Sentence("another device (%(mac)s) uses it too", mac=port.conflict_mac.hex(":"))
     no_carrier = Sentence("%(port)s has no carrier", port=port.port)
@@ -493,7 +495,7 @@ def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[st
     if held:
         return ("held", Sentence("held by this gateway")) if port.carrier else ("no_carrier", no_carrier)
     reading = port.reading(now - 1.5, not core.peer_was_active, core.peer_at)
-    words = {
+    texts = {
         "no_carrier": no_carrier,
         "answered": Sentence("answers from %(peer)s, unless its kernel refuses this address", peer=peer)
         if core.peer is not None and REFUSED in core.peer.causes
@@ -501,10 +503,10 @@ def _reading(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[st
         "silent": Sentence("does not answer"),
         "blind": Sentence("unknown: no traffic has been seen on this interface yet"),
     }
-    return reading.value, words[reading.value]
+    return reading.value, texts[reading.value]
 
 
-def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> CommitStatus:
+def _commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> CommitStatus:
     core = runtime.core
     since = degraded_since(core)
     return {
@@ -512,17 +514,17 @@ def _data(runtime: NodeRuntime, now: float, known: DataFreshness) -> CommitStatu
         "wants_synchronous": core.plan.synchronous,
         "degraded_since_s": None if since is None else round(now - since, 1),
         "follower": runtime.database.follower if core.role is Role.ACTIVE else None,
-        "stale": _stale(core, known, now),
+        "stale": _stale_data_status(core, freshness, now),
     }
 
 
-def _stale(core: Core, known: DataFreshness, now: float) -> StaleDataStatus | None:
+def _stale_data_status(core: Core, freshness: DataFreshness, now: float) -> StaleDataStatus | None:
     """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
     waits = core.passive.waits_for_data()
     if not waits and not (core.role is Role.ACTIVE and core.behind):
         return None
-    left_s = core.passive.hold_ends() - now if waits else 0.0
-    return {"in_step_at": known.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
+    left_s = core.passive.listening_ends_at() - now if waits else 0.0
+    return {"in_step_at": freshness.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
 
 
 def _phase_text(core: Core) -> str:
@@ -539,16 +541,16 @@ def _phase_text(core: Core) -> str:
             "This gateway receives no heartbeats. It stays passive because the arbiter, which is "
             "required, does not answer."
         )
-    if core.phase is Phase.HOLDING and core.restart.peer_away():
+    if core.phase is Phase.HOLDING and core.restart.is_peer_restarting():
         return Sentence(
             "This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
             seconds=f"{core.restart.peer_until - core.now:.0f}",
             peer=peer,
         )
-    return PHASE_WORDS[core.phase]
+    return PHASE_TEXTS[core.phase]
 
 
-def _preference(core: Core) -> PreferenceStatus | None:
+def _preference_status(core: Core) -> PreferenceStatus | None:
     """Return which gateway is preferred, and when it takes over again; None: none is."""
     preference = core.preference
     plan = core.plan
@@ -558,8 +560,8 @@ def _preference(core: Core) -> PreferenceStatus | None:
     return {
         "node": plan.preferred,
         "name": plan.peer_name if plan.preferred == plan.peer else "",
-        "delay_s": round(preference.delay_s() if preference.counts() else plan.preferred_delay_s),
+        "delay_s": round(preference.delay_s() if preference.is_applicable() else plan.preferred_delay_s),
         "failed": preference.failed,
         "left_s": None if left_s is None else round(left_s),
-        "why": preference.why_not() if preference.counts() else "",
+        "why": preference.blocking_reason() if preference.is_applicable() else "",
     }

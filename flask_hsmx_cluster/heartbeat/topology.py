@@ -96,14 +96,14 @@ def shared_of(settings: Settings) -> list[PlannedAddress]:
 
 def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return all shared addresses by port: those of virtual IPs first, then of networks, then of aliases."""
-    found: dict[str, list[PlannedAddress]] = {}
+    by_port: dict[str, list[PlannedAddress]] = {}
     for planned in shared_of(settings):
-        found.setdefault(planned.port, []).append(planned)
-    return found
+        by_port.setdefault(planned.port, []).append(planned)
+    return by_port
 
 
 def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
-    """Return by which addresses each port is watched, in an order that is the same on both gateways.
+    """Return the addresses that are probed on each port, in an order that is the same on both gateways.
 
     A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
     ports as fit in a heartbeat, so its work is bounded. :mod:`.reachability` watches the further ports.
@@ -113,7 +113,7 @@ def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
     return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
 
 
-def asked_of(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
+def reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
     """Return the reference addresses to probe on each port: those in one of its shared or own networks.
 
     The upstream router's port usually has no shared address.
@@ -121,36 +121,36 @@ def asked_of(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[st
     if not settings.advanced.references:
         return {}
     shared = shared_by_port(settings)
-    found = {}
+    references = {}
     ours = {entry.address.ip for entries in shared.values() for entry in entries}
     for name, port in ports.items():
         networks = [entry.address.network for entry in shared.get(name, ()) if not entry.alias]
-        networks += [held.interface.network for held in port.addresses if held.interface.ip not in ours]
+        networks += [address.interface.network for address in port.addresses if address.interface.ip not in ours]
         near = [str(ip) for ip in settings.advanced.references if any(ip in network for network in networks)]
         if near and port.mac.count(":") == 5:  # others have no ARP
-            found[name] = near
-    return found
+            references[name] = near
+    return references
 
 
 def advertised_of(settings: Settings) -> dict[str, Advertisement]:
     """Return one router advertisement per port, covering all its networks."""
-    found: dict[str, Advertisement] = {}
+    advertisements: dict[str, Advertisement] = {}
     for lan in settings.networks:
         network = lan.address.network
         if not lan.advertise or not isinstance(network, IPv6Network):
             continue
-        before = found.get(lan.port, Advertisement())
+        before = advertisements.get(lan.port, Advertisement())
         prefixes = {prefix.network: prefix for prefix in before.prefixes}
         autonomous = lan.autonomous or (network in prefixes and prefixes[network].autonomous)
         prefixes[network] = Prefix(network, autonomous)
         dns = (lan.dns,) if isinstance(lan.dns, IPv6Address) else ()
-        found[lan.port] = Advertisement(
+        advertisements[lan.port] = Advertisement(
             tuple(prefixes.values()),
             before.managed or lan.advertise == "dhcp",
             before.other or lan.advertise == "stateless-dhcp",
             tuple(dict.fromkeys((*before.dns, *dns))),
         )
-    return found
+    return advertisements
 
 
 def ports_of(settings: Settings) -> tuple[str, ...]:
@@ -166,23 +166,23 @@ def virtual_mac_of(settings: Settings, port: str) -> str:
 
 def udp_paths(membership: Membership, udp_port: int) -> list[UdpPlan]:
     """Return the UDP paths: each link whose both ends are known."""
-    former = _ends(membership, membership.there, udp_port) if membership.there else {}
+    former = _link_ends(membership, membership.there, udp_port) if membership.there else {}
     return [
         UdpPlan(kind, path_tag(kind), ends, former[kind] if former.get(kind, ends) != ends else None)
-        for kind, ends in _ends(membership, membership.settings, udp_port).items()
+        for kind, ends in _link_ends(membership, membership.settings, udp_port).items()
     ]
 
 
-def _ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
+def _link_ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
     """Return own and other end of each link whose both ends are known, by its kind."""
     peer = membership.settings.peer_of(membership.node_id)
-    found = {}
+    ends = {}
     for link in settings.links:
         mine = link.ends.get(membership.node_id)
         theirs = link.ends.get(peer.node_id) if peer else None
         if mine and theirs:
-            found[str(link.kind)] = UdpEnds(mine.port, str(mine.address.ip), str(theirs.address.ip), udp_port)
-    return found
+            ends[str(link.kind)] = UdpEnds(mine.port, str(mine.address.ip), str(theirs.address.ip), udp_port)
+    return ends
 
 
 def ethernet_paths(membership: Membership) -> list[EthernetPlan]:

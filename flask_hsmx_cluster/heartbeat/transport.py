@@ -87,7 +87,7 @@ class UdpPath:
         if self._socket is not None and not self.quiet:
             try:
                 self._socket.send(data)
-            except OSError as error:  # no carrier, refused by the peer's kernel: silence will tell
+            except OSError as error:  # no carrier, or refused by the peer's kernel; the path then counts as silent
                 self.problem = cause_of(error)
 
     def receive(self) -> list[bytes]:

@@ -1,4 +1,4 @@
-"""Notifications to systemd (sd_notify(3)): the agent is up, its heartbeat goes on, it ends."""
+"""Notifications to systemd (sd_notify(3)): the agent is ready, alive or stopping."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Watchdog:
 
 
 def ending() -> None:
-    """Say that the agent ends: it has the unit's stop timeout for that, and no heartbeat that systemd could watch."""
+    """Tell systemd that the agent is stopping, and switch its watchdog off. The unit's stop timeout applies."""
     _notify(b"STOPPING=1\nWATCHDOG_USEC=0")
 
 

@@ -25,7 +25,7 @@ from ..core.rpc.worker_api import (
 from ..decision import events
 from ..decision.events import Severity
 from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
-from ..decision.takeover import MAX_YIELD_S
+from ..decision.takeover import YIELD_TIMEOUT_S
 from ..linux.clock import boot_time_s
 from ..logs import Trouble
 from ..sentence import Sentence
@@ -33,9 +33,9 @@ from ..values import Json
 
 log = logging.getLogger(__name__)
 #: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
-ENDS_EARLIER_S = 0.1
+WRITE_LEASE_MARGIN_S = 0.1
 #: Open transactions get this long to end in a handover, s.
-TIMEOUT_S = 0.1
+TRANSACTION_TIMEOUT_S = 0.1
 #: An initial copy ends with the first synchronous commit, or this long after its last row, s. No alarm lies between.
 FIRST_COMMIT_TIMEOUT_S = 3.0
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
@@ -45,10 +45,10 @@ ACTIVE: Final = "after_active"
 BEFORE_PASSIVE: Final = "before_passive"
 PASSIVE: Final = "after_passive"
 #: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
-KEPT_LONGER_S = 2
+GRANT_MARGIN_S = 2
 #: Maximum length of the arbiter's error text.
 MAX_TEXT = 400
-WORDS = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
+ARBITER_REPLIES = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
 
 
 class WorkerLink(Protocol):
@@ -118,17 +118,17 @@ class DatabaseClient:
             self._post(GetCommitMode(term=term.counter))
         return sent
 
-    def keep(self, term: Term, lease_s: float) -> bool:
+    def extend_lease(self, term: Term, lease_s: float) -> bool:
         """Extend the write lease over a restart of this agent; a missing one is not granted."""
         return self._post(ExtendWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
 
-    def give_up(self, bulk: bool) -> bool:
+    def stop_writes(self, bulk: bool) -> bool:
         """Ask to refuse writes and to wait until the peer has the last one; with ``bulk``, of the bulk tables too."""
         self._granted = Term(0, "")
         if bulk:
-            return self._post(StopWrites(patience_s=TIMEOUT_S, within_s=MAX_YIELD_S, bulk=True))
+            return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
         # After a downgrade, the worker refuses the argument ``bulk``.
-        return self._post(StopWrites(patience_s=TIMEOUT_S, within_s=MAX_YIELD_S))
+        return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S))
 
     def demote(self) -> bool:
         """Ask to make the database read-only."""
@@ -141,8 +141,8 @@ class DatabaseClient:
         return self._post(SetSynchronous(on=on))
 
     def receive(self) -> list[events.Event] | None:
-        """Return the answers as events; None when the replicator has gone."""
-        received = _receive_events(self._link, self._events)
+        """Return the worker's messages as events; None when the replicator has gone."""
+        received = _receive_events(self._link, self._parse_message)
         if received is None:
             self._mode_known = False  # the next replicator keeps the mode that it finds
         return received
@@ -150,7 +150,7 @@ class DatabaseClient:
     def _post(self, request: WorkerRequest[Any]) -> bool:
         return self._link is not None and self._link.post(request)
 
-    def _events(self, message: Json) -> list[events.Event]:
+    def _parse_message(self, message: Json) -> list[events.Event]:
         if message.get("event") == "follower":
             self._store_follower(message)
             return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
@@ -215,7 +215,7 @@ class DatabaseClient:
 
 
 def _write_lease_end(lease_s: float) -> float:
-    return boot_time_s() + lease_s - ENDS_EARLIER_S
+    return boot_time_s() + lease_s - WRITE_LEASE_MARGIN_S
 
 
 def _commit_mode_events(result: Json) -> list[events.Event]:
@@ -268,8 +268,8 @@ class ServicesClient:
         self._send_stage(at)
 
     def receive(self) -> list[events.Event] | None:
-        """Return the answers as events; None when the process has gone."""
-        return _receive_events(self._link, self._events)
+        """Return the worker's messages as events; None when the process has gone."""
+        return _receive_events(self._link, self._parse_message)
 
     def _send_stage(self, at: float) -> bool:
         if self._link is None:
@@ -279,7 +279,7 @@ class ServicesClient:
         )
         return self._link.post(request, at)
 
-    def _events(self, message: Json) -> list[events.Event]:
+    def _parse_message(self, message: Json) -> list[events.Event]:
         if message["event"] == "failed":
             text, remedy = (str(message["error"][key]) for key in ("message", "remedy"))
             self._record("service_failed", "warning", text, (remedy,) if remedy else ())
@@ -307,7 +307,7 @@ class ArbiterClient:
 
     def ask(self, turn: int, cluster: str, node: str, timing: Timing) -> bool:
         """Ask whether a gateway may serve; False if that cannot even be sent."""
-        ttl_s = math.ceil(timing.give_up_s) + KEPT_LONGER_S
+        ttl_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
         key = f"/hsmx-cluster/{cluster}/active"
         return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
 
@@ -317,25 +317,25 @@ class ArbiterClient:
             self.link.post(ReleaseGrant())
 
     def receive(self) -> list[events.Event] | None:
-        """Return the answers as events; None when the process has gone."""
-        found = _receive_events(self.link, self._events)
-        if found is None:
+        """Return the worker's messages as events; None when the process has gone."""
+        received = _receive_events(self.link, self._parse_message)
+        if received is None:
             self.seen(None, Sentence("the arbiter client is restarting"))
-        return found
+        return received
 
     def seen(self, answers: bool | None, text: str) -> None:
-        """Note whether it answers."""
+        """Record whether the arbiter is reachable."""
         if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
             self.since = boot_time_s()
         self.answers = answers
         self.text = text
 
-    def _events(self, message: Json) -> list[events.Event]:
+    def _parse_message(self, message: Json) -> list[events.Event]:
         if message["event"] == "seen":
             self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
             return []
-        word = WORDS[message["word"]]
+        reply = ARBITER_REPLIES[message["word"]]
         at = float(message["at"])
-        if not 0 <= at <= boot_time_s():  # a proof from the future would never grow old
+        if not 0 <= at <= boot_time_s():  # a timestamp in the future would never expire
             raise ValueError(at)
-        return [events.ArbiterAnswered(message["turn"], word, at)]
+        return [events.ArbiterAnswered(message["turn"], reply, at)]

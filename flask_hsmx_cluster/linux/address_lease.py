@@ -123,18 +123,20 @@ def placed(address: Interface, port: Port, device: Port | None = None, alias: bo
 
 
 def choose_sources(addresses: Sequence[SharedAddress], ports: Mapping[str, Port]) -> list[SharedAddress]:
-    """Mark the IPv6 addresses as preferred that no own or earlier address of their port can stand in for.
+    """Mark an IPv6 address as preferred if its port has no other address that can be the source instead.
 
     The kernel would rather send from another port's address than from a deprecated one, and so would ``masquerade``.
     """
     sources = {
-        name: [held.interface for held in port.addresses if held.valid_s is None and _is_routed_ipv6(held.interface)]
+        name: [own.interface for own in port.addresses if own.valid_s is None and _is_routed_ipv6(own.interface)]
         for name, port in ports.items()
     }
     chosen = []
     for address in addresses:
         others = sources[address.port]
-        preferred = _is_routed_ipv6(address.interface) and not any(_stands_in(other, address) for other in others)
+        preferred = _is_routed_ipv6(address.interface) and not any(
+            _can_be_source_for(other, address) for other in others
+        )
         if preferred:
             others.append(address.interface)
         chosen.append(replace(address, preferred=True) if preferred else address)
@@ -145,7 +147,7 @@ def _is_routed_ipv6(interface: Interface) -> bool:
     return interface.version == 6 and not interface.is_link_local
 
 
-def _stands_in(source: Interface, address: SharedAddress) -> bool:
+def _can_be_source_for(source: Interface, address: SharedAddress) -> bool:
     """Return whether a source is in the address's network. For an alias, the same reach is enough."""
     same_reach = (source.ip in _UNIQUE_LOCAL) == (address.interface.ip in _UNIQUE_LOCAL)
     return address.interface.ip in source.network or (address.alias and same_reach)
@@ -174,18 +176,18 @@ class AddressLease:
         #: The route error of the last attempt, or "".
         self.route_problem = ""
         self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
-        adding = _Messages(lease_s, RTM_NEWADDR)
-        deleting = _Messages(lease_s, RTM_DELADDR)
-        self._adding = {address.key: adding.of(address) for address in self.addresses}
+        adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
+        deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
+        self._adding = {address.key: adding.build(address) for address in self.addresses}
         self._switches = [switch_message(index, up=True) for index in self._switched]
         aliases = [address.key for address in self.addresses if address.alias]
         self._first = [address.key for address in self.addresses if not address.alias]
         self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
-        self._routes = [_route(route, lease_s, RTM_NEWROUTE) for route in self.routes]
+        self._routes = [_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
         # In reverse order, or the kernel would promote each secondary address in turn.
-        self._release = [deleting.of(address) for address in reversed(self.addresses)]
+        self._release = [deleting.build(address) for address in reversed(self.addresses)]
         self._release += [switch_message(index, up=False) for index in self._switched]
-        self._no_routes = [_route(route, lease_s, RTM_DELROUTE) for route in self.routes]
+        self._no_routes = [_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]
         first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
         #: The first address of each network.
         self.networks = list(first.values())
@@ -193,8 +195,8 @@ class AddressLease:
             address.key: SharedRoute(network, None, address.interface.ip, address.index)
             for (_port, network), address in first.items()
         }
-        self._fallbacks = {key: _route(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
-        self._no_routes += [_route(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
+        self._fallbacks = {key: _route_message(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
+        self._no_routes += [_route_message(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
         self._held = False
         self._turn = 0
 
@@ -242,16 +244,16 @@ class AddressLease:
         for device in {copy.device for copy in copies} - {address.index for address in self.addresses}:
             with contextlib.suppress(OSError):  # the device has gone
                 write_sysctl(Path("ipv4/conf", socket.if_indextoname(device), "promote_secondaries"), "1")
-        deleting = _Messages(0, RTM_DELADDR)
-        batch = [deleting.of(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
+        deleting = _AddressMessageBuilder(0, RTM_DELADDR)
+        batch = [deleting.build(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
         self._requests.transact(batch[::-1], _ABSENT)
 
     def _send(self, keys: list[Key]) -> None:
         # A device that is down accepts addresses but does not answer for them.
-        down = {self._switched[place]: number for place, number in self._requests.attempt(self._switches).items()}
+        down = {self._switched[position]: number for position, number in self._requests.attempt(self._switches).items()}
         fallbacks = [self._fallbacks[key] for key in keys if key in self._fallbacks]
         answers = self._requests.attempt([self._adding[key] for key in keys] + fallbacks)
-        refusals = {key: down.get(key[0]) or answers.get(place, 0) for place, key in enumerate(keys)}
+        refusals = {key: down.get(key[0]) or answers.get(position, 0) for position, key in enumerate(keys)}
         for key, number in refusals.items():
             before = self.refused.pop(key, None)
             if number not in (0, errno.ENODEV):  # a missing port is reported separately
@@ -272,7 +274,7 @@ class AddressLease:
             self.route_problem = error.message
 
 
-class _Messages:
+class _AddressMessageBuilder:
     """Builds address messages from one template per device, because pyroute2 takes 0.3 ms for each message."""
 
     def __init__(self, lease_s: int, kind: int) -> None:
@@ -280,12 +282,12 @@ class _Messages:
         self._kind = kind
         self._known: dict[tuple[int, int, int, bool], bytearray] = {}
 
-    def of(self, address: SharedAddress, peer: str = "") -> bytearray:
+    def build(self, address: SharedAddress, peer: str = "") -> bytearray:
         """Return a new message for an address, optionally with a point-to-point peer."""
         interface = address.interface
         key = (interface.version, interface.network.prefixlen, address.index, address.preferred)
         if key not in self._known:
-            self._known[key] = _message(address, self._lease_s, self._kind)
+            self._known[key] = _address_message(address, self._lease_s, self._kind)
         message = bytearray(self._known[key])
         packed = interface.ip.packed
         other = ip_address(peer).packed if peer else packed
@@ -294,7 +296,7 @@ class _Messages:
         return message
 
 
-def _message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
+def _address_message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
     message = AddressMessage()
     interface = address.interface
     message["family"] = socket.AF_INET if interface.version == 4 else socket.AF_INET6
@@ -312,7 +314,7 @@ def _message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
     return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
 
 
-def _route(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
+def _route_message(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
     message = RouteMessage()
     message["family"] = socket.AF_INET if route.destination.version == 4 else socket.AF_INET6
     message["dst_len"] = route.destination.prefixlen

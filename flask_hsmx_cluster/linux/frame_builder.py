@@ -21,7 +21,7 @@ from .interpreter import module_command
 _SCAPY_MODULE = "flask_hsmx_cluster.linux.frames"
 #: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
 #: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
-ENDS_AFTER_S = 30.0
+IDLE_TIMEOUT_S = 30.0
 
 
 @dataclass(frozen=True)
@@ -66,13 +66,13 @@ def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
     return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
 
 
-class _Scapy:
+class _ScapyProcess:
     """The scapy subprocess. It answers each line with a line and exits with its parent."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._process: subprocess.Popen[str] | None = None
-        self._end: threading.Timer | None = None
+        self._idle_timer: threading.Timer | None = None
 
     def ask(self, line: str) -> str:
         """Return the reply; empty if the subprocess was killed.
@@ -80,7 +80,7 @@ class _Scapy:
         :raises OSError: it cannot be started.
         """
         with self._lock:
-            if self._process is not None and (answer := self._answer(self._process, line)):
+            if self._process is not None and (answer := self._exchange(self._process, line)):
                 return answer
             self._process = subprocess.Popen(
                 module_command(_SCAPY_MODULE),
@@ -89,25 +89,25 @@ class _Scapy:
                 stderr=subprocess.DEVNULL,
                 text=True,
             )
-            return self._answer(self._process, line)
+            return self._exchange(self._process, line)
 
-    def _answer(self, process: subprocess.Popen[str], line: str) -> str:
-        if self._end is not None:
-            self._end.cancel()
-        self._end = threading.Timer(ENDS_AFTER_S, _end, [process])
-        self._end.daemon = True
-        self._end.start()
+    def _exchange(self, process: subprocess.Popen[str], line: str) -> str:
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        self._idle_timer = threading.Timer(IDLE_TIMEOUT_S, _kill, [process])
+        self._idle_timer.daemon = True
+        self._idle_timer.start()
         answer = ""
         with suppress(OSError, ValueError):  # it has exited or is exiting
             print(line, file=process.stdin, flush=True)
             answer = process.stdout.readline() if process.stdout else ""
         if answer.endswith("\n"):
             return answer
-        _end(process)
+        _kill(process)
         return ""
 
 
-def _end(process: subprocess.Popen[str]) -> None:
+def _kill(process: subprocess.Popen[str]) -> None:
     process.kill()
     process.wait()
     for pipe in (process.stdin, process.stdout):
@@ -116,4 +116,4 @@ def _end(process: subprocess.Popen[str]) -> None:
                 pipe.close()
 
 
-_SCAPY = _Scapy()
+_SCAPY = _ScapyProcess()

@@ -17,10 +17,10 @@ _SENDER_AT = 28
 _TARGET_AT = 38
 
 
-def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
+def _ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
     """Return the frames of an IPv4 address from a template: scapy takes 0.5 ms each, and there may be thousands."""
     packed = ip_address(address).packed
-    announcements = [bytearray(frame) for frame in _arp(mac, asker)]
+    announcements = [bytearray(frame) for frame in _arp_templates(mac, asker)]
     for frame in announcements[:-1]:
         frame[_SENDER_AT : _SENDER_AT + 4] = packed
     for frame in announcements:
@@ -29,7 +29,7 @@ def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
 
 
 @cache
-def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
+def _arp_templates(mac: str, asker: str) -> tuple[bytes, ...]:
     """Return templates of both announcements and the probe, with 0.0.0.0 as the placeholder."""
     from scapy.layers.l2 import ARP, Ether
 
@@ -46,7 +46,7 @@ def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
     )
 
 
-def _ipv6(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+def _ipv6_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     from scapy.layers.inet6 import ICMPv6ND_NA, ICMPv6ND_NS, ICMPv6NDOptDstLLAddr, IPv6
     from scapy.layers.l2 import Ether
     from scapy.utils6 import in6_getnsma, in6_getnsmac
@@ -79,8 +79,8 @@ def main() -> None:
 
 def _build(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     if ip_address(address).version == 4:
-        return _ipv4(address, mac, asker)
-    return _ipv6(address, mac, router, asker)
+        return _ipv4_frames(address, mac, asker)
+    return _ipv6_frames(address, mac, router, asker)
 
 
 if __name__ == "__main__":

@@ -6,27 +6,27 @@ import select
 import socket
 
 #: Bytes read of a packet. Every message fits, and Python allocates up to 512 bytes without the C library.
-_LONGEST = 448
+_MAX_PACKET_SIZE = 448
 
 
 class Inbox:
-    """Asks whether more packets wait, because a read that fails costs as much as checking a heartbeat."""
+    """Reads pending packets. It polls between reads, because a failing read costs as much as checking a heartbeat."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection
         self._poll = select.poll()
         self._poll.register(connection, select.POLLIN)
 
-    def take(self, most: int) -> list[bytes]:
+    def take(self, limit: int) -> list[bytes]:
         """Return at most that many packets."""
-        found: list[bytes] = []
-        for _ in range(most):
+        packets: list[bytes] = []
+        for _ in range(limit):
             try:
-                found.append(self._socket.recv(_LONGEST))
+                packets.append(self._socket.recv(_MAX_PACKET_SIZE))
             except BlockingIOError:
                 break
             except OSError:  # the read has consumed a queued error, such as ICMP's "port unreachable"
                 continue
             if not self._poll.poll(0):
                 break
-        return found
+        return packets

@@ -1,7 +1,7 @@
 """The kernel's routing netlink: one socket for requests, and one for notifications.
 
 pyroute2 builds and parses the messages; sending prebuilt bytes on an open socket takes tens of microseconds
-where a call through the library takes 0.4 to 0.9 ms (measured), which counts on the way to a claim.
+where a call through the library takes 0.4 to 0.9 ms (measured), which matters during a takeover.
 """
 
 from __future__ import annotations
@@ -234,14 +234,14 @@ class RequestSocket:
             return {
                 at + place: number
                 for at in range(0, len(batch), _CHUNK)
-                for place, number in self._errors_of(batch[at : at + _CHUNK]).items()
+                for place, number in self._send_chunk(batch[at : at + _CHUNK]).items()
             }
         except OSError as error:
             raise NetworkError(
                 Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
             ) from error
 
-    def _errors_of(self, chunk: Sequence[bytearray]) -> dict[int, int]:
+    def _send_chunk(self, chunk: Sequence[bytearray]) -> dict[int, int]:
         if self._sequence > 0x7FFFFFFF - len(chunk):
             self._sequence = 0
         first = self._sequence + 1
@@ -249,29 +249,29 @@ class RequestSocket:
         for sequence, message in enumerate(chunk, first):
             _SEQUENCE.pack_into(message, 8, sequence)
         chunk[-1][6] |= NLM_F_ACK
-        found: dict[int, int] = {}
+        errors: dict[int, int] = {}
         try:
             self._socket.send(b"".join(chunk))
             while True:
                 for kind, sequence, body in messages(self._socket.recv(_RECEIVE_ONE)):
                     if kind == NLMSG_ERROR and first <= sequence <= last:
                         if number := -_ERROR.unpack_from(body)[0]:
-                            found[sequence - first] = number
+                            errors[sequence - first] = number
                         if sequence == last:
-                            return found
+                            return errors
         finally:
             chunk[-1][6] &= ~NLM_F_ACK
 
     def dump(self, message: Any, kind: int) -> list[Any]:
         """Return every object of a kind, parsed by pyroute2."""
-        found: list[Any] = []
-        for data, offset in self._dumped(message, kind):
+        objects: list[Any] = []
+        for data, offset in self._request_dump(message, kind):
             parsed = type(message)(data, offset)
             parsed.decode()
-            found.append(parsed)
-        return found
+            objects.append(parsed)
+        return objects
 
-    def _dumped(self, message: Any, kind: int) -> Iterator[tuple[bytes, int]]:
+    def _request_dump(self, message: Any, kind: int) -> Iterator[tuple[bytes, int]]:
         self._sequence = (self._sequence + 1) & 0x7FFFFFFF
         message["header"].update(type=kind, flags=NLM_F_REQUEST | NLM_F_DUMP, sequence_number=self._sequence)
         message.encode()
@@ -279,10 +279,10 @@ class RequestSocket:
             self._socket.send(message.data)
             while True:
                 data = self._socket.recv(_RECEIVE)
-                for offset, found_kind in _offsets(data, self._sequence):
-                    if found_kind == NLMSG_DONE:
+                for offset, reply_kind in _message_offsets(data, self._sequence):
+                    if reply_kind == NLMSG_DONE:
                         return
-                    if found_kind == NLMSG_ERROR:
+                    if reply_kind == NLMSG_ERROR:
                         raise NetworkError(Sentence("The kernel refused to list its interfaces or addresses."))
                     yield data, offset
         except OSError as error:
@@ -296,13 +296,13 @@ class RequestSocket:
 
     def carriers(self) -> dict[str, KernelLink]:
         """Return all ports by name, bypassing pyroute2's slow parser."""
-        found = (kernel_link(body) for body in self._bodies(LinkMessage(), RTM_GETLINK))
-        return {link.name: link for link in found if link}
+        links = (kernel_link(body) for body in self._dump_bodies(LinkMessage(), RTM_GETLINK))
+        return {link.name: link for link in links if link}
 
     def addresses(self) -> list[KernelAddress]:
         """Return all addresses. There may be a thousand, for which pyroute2 would take 0.2 s."""
-        found = (kernel_address(body) for body in self._bodies(AddressMessage(), RTM_GETADDR))
-        return [address for address in found if address]
+        addresses = (kernel_address(body) for body in self._dump_bodies(AddressMessage(), RTM_GETADDR))
+        return [address for address in addresses if address]
 
     def route_to(self, address: bytes, source: bytes = b"", incoming: int = 0) -> KernelRoute:
         """Look up the route to a packed address, including policy rules.
@@ -356,8 +356,8 @@ class RequestSocket:
                 Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
             ) from error
 
-    def _bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
-        for data, offset in self._dumped(message, kind):
+    def _dump_bodies(self, message: Any, kind: int) -> Iterator[memoryview]:
+        for data, offset in self._request_dump(message, kind):
             (length,) = _SEQUENCE.unpack_from(data, offset)
             yield memoryview(data)[offset + _HEADER.size : offset + length]
 
@@ -403,18 +403,18 @@ def kernel_address(body: memoryview) -> KernelAddress | None:
 
 def attributes(body: memoryview) -> dict[int, bytes]:
     """Return a message's attributes by type. Nested attributes stay unparsed."""
-    found: dict[int, bytes] = {}
+    by_type: dict[int, bytes] = {}
     offset = 0
     while offset + 4 <= len(body):
         length, kind = _ATTRIBUTE.unpack_from(body, offset)
         if length < 4 or offset + length > len(body):
             break
-        found[kind & 0x3FFF] = bytes(body[offset + 4 : offset + length])
+        by_type[kind & 0x3FFF] = bytes(body[offset + 4 : offset + length])
         offset += (length + 3) & ~3
-    return found
+    return by_type
 
 
-def _offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
+def _message_offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
     offset = 0
     while offset + 16 <= len(data):
         length, kind, _flags, number, _pid = _HEADER.unpack_from(data, offset)
@@ -460,13 +460,13 @@ class MonitorSocket:
 
     def receive(self) -> list[tuple[int, int, memoryview]]:
         """Return the pending messages of at most 64 datagrams."""
-        found: list[tuple[int, int, memoryview]] = []
+        pending: list[tuple[int, int, memoryview]] = []
         for _ in range(64):
             try:
-                found.extend(messages(self._socket.recv(_RECEIVE)))
+                pending.extend(messages(self._socket.recv(_RECEIVE)))
             except BlockingIOError:
                 break
             except OSError:  # ENOBUFS: events were lost; the caller rereads the state
                 self.overrun = True
                 break
-        return found
+        return pending

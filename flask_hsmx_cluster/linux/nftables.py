@@ -128,10 +128,10 @@ def own_addresses() -> list[Address]:
     try:
         ports = json.loads(output, strict=False)  # interface names may contain control characters
         return [
-            ip_address(found["local"])
+            ip_address(address["local"])
             for port in ports
-            for found in port.get("addr_info", ())
-            if "local" in found and found.get("valid_life_time") == _FOREVER
+            for address in port.get("addr_info", ())
+            if "local" in address and address.get("valid_life_time") == _FOREVER
         ]
     except ValueError:
         raise ToolFailed(
@@ -143,5 +143,9 @@ def own_addresses() -> list[Address]:
 def matching(keyword: str, addresses: list[Address]) -> list[str]:
     """Return one ``saddr`` or ``daddr`` match for each address family."""
     families = {"ip": IPv4Address, "ip6": IPv6Address}
-    found = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}
-    return [f"{family} {keyword} {{ {', '.join(sorted(set(some)))} }}" for family, some in found.items() if some]
+    by_family = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}
+    return [
+        f"{family} {keyword} {{ {', '.join(sorted(set(members)))} }}"
+        for family, members in by_family.items()
+        if members
+    ]

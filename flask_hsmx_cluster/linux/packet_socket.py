@@ -159,13 +159,13 @@ class PortSocket:
 
     def receive(self) -> list[Frame]:
         """Return the frames that have arrived, at most :data:`FRAMES_PER_TURN`; malformed ones are left out."""
-        found: list[Frame] = []
+        frames: list[Frame] = []
         for data in self._inbox.take(FRAMES_PER_TURN):
             frame = parse(data)
             # A clone may share our MAC. Only the signed payload distinguishes its heartbeats from ours.
             if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
-                found.append(frame)
-        return found
+                frames.append(frame)
+        return frames
 
 
 def parse(data: bytes) -> Frame | None:

@@ -60,14 +60,14 @@ class EchoSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def ask(self, question: EchoRequest, insist: bool) -> bool:
+    def ask(self, echo: EchoRequest, insist: bool) -> bool:
         """Send a ping; False if sending fails.
 
         :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
         """
         try:
-            for ethertype, packet in _prebuilt(question, self._token, insist):
-                self._socket.sendto(packet, (question.port, ethertype, 0, 0, question.target_mac))
+            for ethertype, packet in _cached_packets(echo, self._token, insist):
+                self._socket.sendto(packet, (echo.port, ethertype, 0, 0, echo.target_mac))
         except OSError:
             return False
         return True
@@ -78,29 +78,29 @@ class EchoSocket:
 
 
 @lru_cache(maxsize=64)  # the same pings are sent each second
-def _prebuilt(question: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
-    return tuple(packets(question, token, insist))
+def _cached_packets(echo: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
+    return tuple(packets(echo, token, insist))
 
 
-def packets(question: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
-    ipv4 = len(question.target) == 4
+def packets(echo: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
+    ipv4 = len(echo.target) == 4
     if insist and ipv4:
         request = struct.pack("!HHBBH", 1, _ETH_IPV4, 6, 4, 1)
-        yield _ETH_ARP, request + question.source_mac + question.source + bytes(6) + question.target
+        yield _ETH_ARP, request + echo.source_mac + echo.source + bytes(6) + echo.target
     elif insist:
-        solicitation = struct.pack("!B7x16sBB6s", 135, question.target, 1, 1, question.source_mac)
-        yield _ip(question, socket.IPPROTO_ICMPV6, solicitation)
-    protocol, echo = (socket.IPPROTO_ICMP, 8) if ipv4 else (socket.IPPROTO_ICMPV6, 128)
-    yield _ip(question, protocol, struct.pack("!B3xI", echo, token))
+        solicitation = struct.pack("!B7x16sBB6s", 135, echo.target, 1, 1, echo.source_mac)
+        yield _wrap_in_ip(echo, socket.IPPROTO_ICMPV6, solicitation)
+    protocol, echo_type = (socket.IPPROTO_ICMP, 8) if ipv4 else (socket.IPPROTO_ICMPV6, 128)
+    yield _wrap_in_ip(echo, protocol, struct.pack("!B3xI", echo_type, token))
     if insist:
         syn = struct.pack("!HHI4xBBH4x", _SOURCE_PORT, _PORTAL_PORT, token - 1, 5 << 4, 0x02, 1024)
-        yield _ip(question, socket.IPPROTO_TCP, syn)
+        yield _wrap_in_ip(echo, socket.IPPROTO_TCP, syn)
 
 
-def _ip(question: EchoRequest, protocol: int, payload: bytes) -> tuple[int, bytes]:
-    if len(question.target) == 16:
-        return _ETH_IPV6, ip_packet(question.source, question.target, protocol, payload, hops=255)
-    return _ETH_IPV4, ip_packet(question.source, question.target, protocol, payload, hops=64)
+def _wrap_in_ip(echo: EchoRequest, protocol: int, payload: bytes) -> tuple[int, bytes]:
+    if len(echo.target) == 16:
+        return _ETH_IPV6, ip_packet(echo.source, echo.target, protocol, payload, hops=255)
+    return _ETH_IPV4, ip_packet(echo.source, echo.target, protocol, payload, hops=64)
 
 
 def ip_packet(

@@ -54,7 +54,7 @@ class Port:
     @cached_property
     def own_networks(self) -> frozenset[IPv4Network | IPv6Network]:
         """The networks of its permanent addresses."""
-        return frozenset(held.interface.network for held in self.addresses if held.valid_s is None)
+        return frozenset(address.interface.network for address in self.addresses if address.valid_s is None)
 
 
 def read_ports(requests: RequestSocket) -> list[Port]:
@@ -67,13 +67,13 @@ def read_ports(requests: RequestSocket) -> list[Port]:
         addresses.setdefault(message.device, []).append(
             HeldAddress(ip_interface((message.address, message.prefixlen)), message.valid_s)
         )
-    found = []
+    ports = []
     for link in requests.links():
         if link["flags"] & _IFF_LOOPBACK:
             continue
         info = link.get_attr("IFLA_LINKINFO")
         kind = (info.get_attr("IFLA_INFO_KIND") if info else None) or "ethernet"
-        found.append(
+        ports.append(
             Port(
                 name=_printable(link.get_attr("IFLA_IFNAME")),
                 index=link["index"],
@@ -84,7 +84,7 @@ def read_ports(requests: RequestSocket) -> list[Port]:
                 addresses=tuple(addresses.get(link["index"], ())),
             )
         )
-    return found
+    return ports
 
 
 def _printable(name: str | bytes) -> str:

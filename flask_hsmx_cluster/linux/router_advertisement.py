@@ -173,7 +173,7 @@ class AdvertisingSocket:
 
     def receive(self) -> list[Solicitation | OtherRouter]:
         """Return at most :data:`MESSAGES_PER_TURN` pending messages, skipping malformed ones."""
-        found: list[Solicitation | OtherRouter] = []
+        received: list[Solicitation | OtherRouter] = []
         for _ in range(MESSAGES_PER_TURN):
             try:
                 data, ancillary, _flags, sender = self._socket.recvmsg(64, 128)
@@ -184,8 +184,8 @@ class AdvertisingSocket:
                 continue  # routed from another network
             _address, index = _PKTINFO.unpack(control.get(socket.IPV6_PKTINFO, bytes(_PKTINFO.size)))
             if message := parse(data, sender[0].partition("%")[0], index):
-                found.append(message)
-        return found
+                received.append(message)
+        return received
 
 
 def parse(data: bytes, sender: str, index: int) -> Solicitation | OtherRouter | None:

@@ -49,11 +49,11 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
     :raises NetworkError: the kernel refused.
     """
     name = device_name(parent.name)
-    found = _find(requests, name)
-    if found is not None and found.mac != mac:
-        remove_device(requests, found)
-        found = None
-    if found is None:
+    device = _find(requests, name)
+    if device is not None and device.mac != mac:
+        remove_device(requests, device)
+        device = None
+    if device is None:
         message = LinkMessage()
         message["attrs"] = [
             ("IFLA_IFNAME", name),
@@ -70,8 +70,8 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
             ),
         ]
         requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
-        found = _find(requests, name)
-    if found is None:
+        device = _find(requests, name)
+    if device is None:
         raise NetworkError(
             Sentence("The kernel did not create the device for the virtual MAC on %(name)s.", name=parent.name),
             Sentence("Check that the kernel supports macvlan."),
@@ -81,7 +81,7 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
         path = f"ipv{version}/conf/{name}/{key}"
         if read_sysctl(path) is not None:  # the kernel may lack IPv6
             write_sysctl(path, value)
-    return found
+    return device
 
 
 def remove_device(requests: RequestSocket, device: Port) -> None:

@@ -93,6 +93,6 @@ def contents() -> str:
 
 def page() -> str:
     parts = [HEAD, contents()]
-    for one in TABLES:
-        parts += [f"### {one.title}", f"{one.text} ({one.states} combinations.)", one.markdown()]
+    for decision in TABLES:
+        parts += [f"### {decision.title}", f"{decision.text} ({decision.states} combinations.)", decision.markdown()]
     return generated(*parts, HARD_CASES_TEXT, hard_cases(), STEPS_TEXT, sums(), steps())

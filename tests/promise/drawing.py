@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from flask_hsmx_cluster.decision.bounds import Site, message, probing_s, relieved_s, silence, tail_s, unanswered
+from flask_hsmx_cluster.decision.bounds import (
+    Site,
+    last_probe_timeout_s,
+    message,
+    probing_s,
+    relieved_s,
+    silence,
+    unanswered,
+)
 from flask_hsmx_cluster.decision.model import Timing
 
 WIDTH = 960
@@ -105,7 +113,9 @@ def agent_dead(site: Site, top: int) -> Panel:
     panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")
     panel.bar(0, lease, late, "waits", "the kernel may be late")
     panel.bar(1, suspects + probing_s(site), claims, "waits", "holding: the address still answers", below=True)
-    panel.ticks(1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + tail_s(site)])
+    panel.ticks(
+        1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + last_probe_timeout_s(site)]
+    )
     panel.bar(1, claims, claims + 0.35, "holds", "has it")
     panel.moment(0, "0: last renewal and heartbeat", 0)
     panel.moment(suspects, f"{ms(suspects)}: silence, probes", 1)

@@ -115,8 +115,8 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
     core.preference.failed = int(failed)
     core.data.caught_up = standing != "behind"
     core.maintenance = upkeep == "here"
-    core.handle(events.ReturnBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
-    told = beat(
+    core.handle(events.FailbackBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
+    heartbeat = beat(
         Role.PASSIVE,
         listening=standing == "listens",
         maintenance=upkeep == "there",
@@ -125,7 +125,7 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
     core._drain()
     for now in (core.now, core.now + well_s):
         core.now = now
-        core.peer = told
+        core.peer = heartbeat
         core.peer_at = now - (1.0 if standing == "silent" else 0.0)
         core.preference.step()
     return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"

@@ -9,7 +9,7 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.evidence import Reading
 from flask_hsmx_cluster.decision.model import NO_TERM, HandoverReason, Heartbeat, MessageType, Phase, Role, Start, Term
-from flask_hsmx_cluster.decision.tables import Standing
+from flask_hsmx_cluster.decision.tables import TieBreakInfo
 
 from .cores import (
     ADDRESS,
@@ -49,7 +49,7 @@ DATA = {"newer here": ((1, 0),), "newer there": ((0, 1),), "alike": ((1, 1), (0,
 NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 
-def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[Core, Heartbeat]:
+def meeting(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -> tuple[Core, Heartbeat]:
     """Return a passive gateway past its start-up delay, and what it will hear of its peer."""
     core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
@@ -58,21 +58,21 @@ def meeting(mine: Standing, theirs: Standing, listening: bool = False) -> tuple[
     core.behind = not mine.position
     core.health.causes = set(mine.causes)
     core.maintenance = mine.maintenance
-    told = replace(
+    heartbeat = replace(
         beat(Role.PASSIVE, listening=listening, maintenance=theirs.maintenance, served=theirs.served),
         term=theirs.term,
         position=theirs.position,
         causes=theirs.causes,
     )
-    return core, told
+    return core, heartbeat
 
 
 def two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, nodes: Any) -> str:
-    core, told = meeting(
-        *(Standing(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1))
+    core, heartbeat = meeting(
+        *(TieBreakInfo(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1))
     )
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
-        core.handle(events.Heard("sync", told), now)
+        core.handle(events.Heard("sync", heartbeat), now)
         core.wake(now)
     return "**this gateway** takes over" if core.role is Role.ACTIVE else "its peer takes over"
 
@@ -96,24 +96,24 @@ TWO_PASSIVE = Table(
 
 
 def beside_a_listener(upkeep: tuple[bool, bool], health: Any, data: Any, reading: Reading) -> str:
-    core, told = meeting(
-        *(Standing(False, NO_TERM, data[at], health[at], (A, B)[at], upkeep[at]) for at in (0, 1)), listening=True
+    core, heartbeat = meeting(
+        *(TieBreakInfo(False, NO_TERM, data[at], health[at], (A, B)[at], upkeep[at]) for at in (0, 1)), listening=True
     )
     if reading is not Reading.BLIND:
         core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
-    asked = False
+    probed = False
     for ms in range(0, 400, 2):
         now = NOW + ms / 1000
         if ms % 100 == 0:
-            core.handle(events.Heard("sync", told), now)
+            core.handle(events.Heard("sync", heartbeat), now)
         probes = core.passive.probing is not None
-        asked = asked or probes
+        probed = probed or probes
         if probes and reading is Reading.ANSWERED:
             core.handle(events.AddressSeen("lan0", MAC, ADDRESS), now)
         core.wake(now)
     if core.role is Role.ACTIVE:
         return "**takes over**"
-    return "waits, and asks again" if asked else "waits for its peer's delay"
+    return "waits, and asks again" if probed else "waits for its peer's delay"
 
 
 LISTENER = Table(
@@ -136,12 +136,12 @@ LISTENER = Table(
 
 
 def two_active(served: Any, terms: Any, data: Any, health: Any, nodes: Any) -> str:
-    core, told = meeting(
-        *(Standing(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1))
+    core, heartbeat = meeting(
+        *(TieBreakInfo(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1))
     )
     core.claim("", (), core.term)
     core.ports["lan0"].stranger_at = NOW if served[0] else None
-    effects = core.handle(events.Heard("sync", replace(told, role=Role.ACTIVE)), NOW + 1)
+    effects = core.handle(events.Heard("sync", replace(heartbeat, role=Role.ACTIVE)), NOW + 1)
     return "this gateway releases" if events.Release in kinds(effects) else "**this gateway** stays, and announces"
 
 
@@ -178,19 +178,19 @@ def moves(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) 
         core.renewed_at = None
     if under_way:
         core.active.begin_handover(HandoverReason.REQUEST)
-    told = {
+    heartbeats = {
         "passive": beat(Role.PASSIVE, causes=theirs),
         "listens": beat(Role.PASSIVE, causes=theirs, listening=True),
         "maintenance": beat(Role.PASSIVE, causes=theirs, maintenance=True),
         "active": beat(Role.ACTIVE, causes=theirs),
     }
-    core.peer = told.get(heard)
+    core.peer = heartbeats.get(heard)
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
     core.health.causes = set(mine)
     if not damping:
-        core.damping.moved(core.now, frozenset(mine))
+        core.damping.record_failover(core.now, frozenset(mine))
     core._drain()
-    core.active.move_for_health()
+    core.active.fail_over_if_unhealthy()
     return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
 
 
@@ -329,7 +329,7 @@ def lease(found: str, lapsed: bool) -> str:
         case "due":
             effects = core.wake(now)
         case "late":
-            effects = core.ran_late(1.5, now)
+            effects = core.recover_from_stall(1.5, now)
             if core.role is Role.ACTIVE:
                 effects += core.wake(now)
         case "refused":

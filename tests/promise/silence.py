@@ -20,7 +20,7 @@ from flask_hsmx_cluster.decision.model import (
     Term,
     grace_s,
 )
-from flask_hsmx_cluster.decision.passive import SEEN_BEFORE_S, LeaseWait, ProbeRound
+from flask_hsmx_cluster.decision.passive import HOLD_LOOKBACK_S, LeaseWait, ProbeRound
 from flask_hsmx_cluster.text.promise import at_most
 
 from .cores import (
@@ -57,7 +57,7 @@ def one_port(carrier: bool, answered: bool, asked: bool, proof: str, cold: bool,
     if answered:
         port.answered_at = NOW + 5
     if not asked:
-        port.not_asked_at = NOW + 5
+        port.probe_unsent_at = NOW + 5
     return READINGS[port.reading(NOW + 4, cold, NOW + (3.5 if deaf else 1))]
 
 
@@ -104,7 +104,7 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
         core.health.causes.add(Cause(CauseKind.NO_REFERENCE))
     core._clone_at = after if clone else float("-inf")
     core.now = after
-    core.passive._judge(ProbeRound("", after - 0.05, sent=5))
+    core.passive._evaluate_probes(ProbeRound("", after - 0.05, sent=5))
     if core.role is Role.ACTIVE:
         return "**takes over** with what works" if "delay a takeover" in str(core._drain()) else "**takes over**"
     return {Phase.HOLDING: "**holding**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
@@ -112,13 +112,13 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
 
 def on_the_ports() -> dict[str, list[tuple[Reading, ...]]]:
     """Sort what two ports can say by what counts of it."""
-    found: dict[str, list[tuple[Reading, ...]]] = {
+    groups: dict[str, list[tuple[Reading, ...]]] = {
         "answered on one by the other gateway's MAC": [],
         "silent on one, answered on none": [],
         "blind on one, the rest without a carrier": [],
         "no carrier on any": [],
     }
-    answered, silent, blind, none = found.values()
+    answered, silent, blind, none = groups.values()
     for pair in itertools.product(Reading, repeat=2):
         kind = next(
             (
@@ -129,7 +129,7 @@ def on_the_ports() -> dict[str, list[tuple[Reading, ...]]]:
             none,
         )
         kind.append(pair)
-    return found
+    return groups
 
 
 SILENCE = Table(
@@ -157,7 +157,7 @@ def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s:
     since = now - (2 * TIMING.lease_s + (0.1 if long else -0.1))
     port = core.ports["lan0"]
     port.both_ways_at = since if ethernet else None
-    port.answered_at = {"answers": now, "silent": since + 0.1, "unseen": since - SEEN_BEFORE_S}.get(address)
+    port.answered_at = {"answers": now, "silent": since + 0.1, "unseen": since - HOLD_LOOKBACK_S}.get(address)
     port.unanswered = 0 if address == "answers" else TIMING.round_probes
     if address == "no carrier":
         core.handle(events.Carrier("lan0", False), now)
@@ -270,9 +270,9 @@ def starting(created: bool, listened: bool, heard: str, older: str) -> str:
         return "**takes over**"
     core.handle(events.Carrier("lan0", True), NOW)
     now = NOW + {"no": 3.1, "waits": 3.1, "waited": 63.1}[older] if listened else NOW + 1
-    told = {"active": beat(), "listens": beat(Role.PASSIVE, listening=True), "listened": beat(Role.PASSIVE)}
+    heartbeats = {"active": beat(), "listens": beat(Role.PASSIVE, listening=True), "listened": beat(Role.PASSIVE)}
     if heard != "nobody":
-        core.handle(events.Heard("sync", told[heard]), now)
+        core.handle(events.Heard("sync", heartbeats[heard]), now)
     core.wake(now)
     if core.phase is Phase.LISTENING:
         return "keeps listening"

@@ -56,18 +56,18 @@ class Table:
         yield from itertools.product(*(column.values for column in self.columns))
 
     @cached_property
-    def found(self) -> dict[tuple[str, ...], str]:
+    def by_case(self) -> dict[tuple[str, ...], str]:
         """What the code does in each case; words that stand for states with different outcomes are an error."""
-        found = {}
+        by_case = {}
         for case in self.cases():
             chosen = (column.values[value] for column, value in zip(self.columns, case, strict=True))
             outcomes = {self.decide(*state) for state in itertools.product(*chosen)}
             if len(outcomes) != 1:
                 raise ValueError(f"{self.title}: {case} may be {outcomes}")
-            found[case] = outcomes.pop()
-        if difference := set(self.outcomes) ^ set(found.values()):
+            by_case[case] = outcomes.pop()
+        if difference := set(self.outcomes) ^ set(by_case.values()):
             raise ValueError(f"{self.title}: either declared or found, not both: {difference}")
-        return found
+        return by_case
 
     @property
     def states(self) -> int:
@@ -83,7 +83,7 @@ class Table:
 
     def _rows(self, case: tuple[str, ...]) -> list[tuple[tuple[frozenset[str], ...], str]]:
         if len(case) == len(self.columns):
-            return [((), self.found[case])]
+            return [((), self.by_case[case])]
         groups: dict[tuple[Any, ...], list[str]] = {}
         for value in self.columns[len(case)].values:
             groups.setdefault(tuple(self._rows((*case, value))), []).append(value)

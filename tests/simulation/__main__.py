@@ -13,8 +13,8 @@ from .run import Case, Outcome, judged
 def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     verbs = parser.add_subparsers(dest="verb", required=True)
-    one = verbs.add_parser("run", help="run one seed; exit status 1 if something does not hold")
-    one.add_argument("--minutes", type=float, default=10.0, help="simulated minutes (default: 10)")
+    run_parser = verbs.add_parser("run", help="run one seed; exit status 1 if something does not hold")
+    run_parser.add_argument("--minutes", type=float, default=10.0, help="simulated minutes (default: 10)")
     many = verbs.add_parser("hours", help="run seeds on all cores until so many simulated hours are done; goes on")
     many.add_argument("--hours", type=float, required=True)
     many.add_argument("--state", type=Path, required=True, help="keeps what was run, a line each")
@@ -25,9 +25,9 @@ def main(arguments: list[str] | None = None) -> int:
     small.add_argument("--out", type=Path, help="file for them (default: simulation-SEED.json)")
     again = verbs.add_parser("replay", help="run a file that shrink has written")
     again.add_argument("file", type=Path)
-    for verb in (one, small):
+    for verb in (run_parser, small):
         verb.add_argument("--seed", type=int, required=True)
-    for verb in (one, many, small):
+    for verb in (run_parser, many, small):
         verb.add_argument("--heartbeat-ms", type=int, default=100, help="with hours 0: 100 to 1000, by the seed")
         verb.add_argument(
             "--arbiter",
@@ -35,14 +35,14 @@ def main(arguments: list[str] | None = None) -> int:
             default="none",
             help="how the pair uses one; either: asked or required, by the seed (default: none)",
         )
-    for verb in (one, many, again):
+    for verb in (run_parser, many, again):
         verb.add_argument("--json", action="store_true", help="print the outcome as JSON")
     options = parser.parse_args(arguments)
     match options.verb:
         case "run":
-            return told(judged(of_seed(options)), options.json)
+            return describe_outcome(judged(of_seed(options)), options.json)
         case "replay":
-            return told(judged(Case.read(options.file)), options.json)
+            return describe_outcome(judged(Case.read(options.file)), options.json)
         case "shrink":
             from .shrink import shrink_to_file
 
@@ -50,15 +50,15 @@ def main(arguments: list[str] | None = None) -> int:
         case _:
             from .hours import hours
 
-            asked = (options.hours, options.minutes, options.heartbeat_ms)
-            return hours(*asked, options.state, options.jobs, options.json, options.arbiter)
+            parameters = (options.hours, options.minutes, options.heartbeat_ms)
+            return hours(*parameters, options.state, options.jobs, options.json, options.arbiter)
 
 
 def of_seed(options: argparse.Namespace) -> Case:
     return Case.of_seed(options.seed, options.minutes, options.heartbeat_ms, options.arbiter)
 
 
-def told(outcome: Outcome, as_json: bool) -> int:
+def describe_outcome(outcome: Outcome, as_json: bool) -> int:
     """Print what came of a run and return the exit status."""
     if as_json:
         print(json.dumps(outcome.as_dict()))

@@ -8,7 +8,7 @@ from typing import Any
 from flask_hsmx_cluster.arbiter.etcd import STEP_S
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
-from flask_hsmx_cluster.heartbeat.worker_clients import WORDS, ArbiterClient
+from flask_hsmx_cluster.heartbeat.worker_clients import ARBITER_REPLIES, ArbiterClient
 
 from .machine import Machine
 from .world import ALL_PATHS, TIMING, World
@@ -48,9 +48,9 @@ class Link:
         return True
 
     def receive(self) -> list[dict[str, Any]] | None:
-        found = self.inbox
+        messages = self.inbox
         self.inbox = []
-        return found if self.runs else None
+        return messages if self.runs else None
 
     def end(self) -> None:
         """The process dies; the arbiter keeps its word until that ends by itself."""
@@ -115,7 +115,7 @@ class Link:
             world.owner = name
             world.until = until
         word = "granted" if world.owner == name else "denied"
-        world.asked.append((name, WORDS[word]))
+        world.asked.append((name, ARBITER_REPLIES[word]))
         world.at(world.delay_s / 2, self._bring, number, {**message, "word": word})
 
     def _bring(self, number: int, message: dict[str, Any]) -> None:
@@ -163,13 +163,13 @@ class ArbiterWorld(World):
 
     def decides(self) -> bool:
         """Return whether both gateways get one soon."""
-        prompt = self.delay_s < STEP_S
-        return prompt and all(self.answers(name) and link.runs for name, link in self.links.items())
+        is_fast = self.delay_s < STEP_S
+        return is_fast and all(self.answers(name) and link.runs for name, link in self.links.items())
 
     def plan(self, name: str) -> Plan:
         return replace(super().plan(name), arbiter=self.use[name])
 
-    def arbiter_hand(self, machine: Machine) -> ArbiterClient:
+    def create_arbiter_client(self, machine: Machine) -> ArbiterClient:
         use = self.use[machine.name]
         if use is ArbiterUse.NONE:
             return ArbiterClient(None)

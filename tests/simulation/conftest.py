@@ -11,6 +11,7 @@ from .world import World, active
 def world() -> World:
     world = World(seed=1)
     world.form()
-    assert world.holders() == ["a"] and active(world) == ["a"], world.log
-    world.forget_figures()
+    assert world.holders() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    world.reset_measurements()
     return world

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .machine import Machine
     from .world import World
 
-WORDS = {
+EFFECT_NAMES = {
     "promote": "PromoteData",
     "yield": "YieldData",
     "demote": "DemoteData",
@@ -66,9 +66,9 @@ class Database:
         return None
 
     def receive(self) -> list[dict[str, Any]]:
-        found = self.inbox
+        messages = self.inbox
         self.inbox = []
-        return found
+        return messages
 
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
         """Take a request of the agent, and answer it later."""
@@ -83,8 +83,8 @@ class Database:
             if self.term == arguments["term"] and self.takes_writes():
                 self.until_s = arguments["until_s"]
                 return True
-        elif verb in WORDS:
-            self.log.append(WORDS[verb])
+        elif verb in EFFECT_NAMES:
+            self.log.append(EFFECT_NAMES[verb])
         result, ok = getattr(self, f"_{verb}")(**arguments)
         if result is not None and not self.silent:
             message = {
@@ -283,7 +283,7 @@ class Replication:
                 continue
             self._rejoin(machine, other)
             self._stream(machine)
-            self._forget_what_is_safe(database, other)
+            self._drop_replicated_writes(database, other)
             follows = other.follows == (machine.name, database.term) and self._linked() and self._lives(other)
             if machine.core is not None and not database.deaf:
                 caught_up = follows and database.rows <= other.rows
@@ -300,7 +300,7 @@ class Replication:
             core is not None
             and core.role is Role.PASSIVE
             and core.peer is not None
-            and core.peer_fresh()
+            and core.is_peer_fresh()
             and core.peer.role is Role.ACTIVE
             and not other.takes_writes()
             and self._lives(other)
@@ -317,11 +317,11 @@ class Replication:
             other.rejoins_at = None
             other.term = None
 
-    def _forget_what_is_safe(self, one: Database, other: Database) -> None:
+    def _drop_replicated_writes(self, first: Database, other: Database) -> None:
         """What both have had at one time needs no further look: the sets stay small."""
-        safe = one.rows & other.rows
-        if len(safe) > SAFE_KEPT and not one.waiting:
-            one.rows -= safe
+        safe = first.rows & other.rows
+        if len(safe) > SAFE_KEPT and not first.waiting:
+            first.rows -= safe
             other.rows -= safe
             for number in safe:
                 self.acknowledged.pop(number, None)

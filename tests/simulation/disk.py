@@ -1,4 +1,4 @@
-"""A gateway's disk: the agent's node store on it, and the clerk who writes it."""
+"""A gateway's disk: the simulated node store, and its background writer."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.store.background_writer import AGAIN_S
+from flask_hsmx_cluster.agent.store.background_writer import RETRY_INTERVAL_S
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.errors import ClusterError
 
@@ -112,7 +112,7 @@ class SimulatedWriter:
             job()
         except ClusterError:
             self._kept[name] = job
-            self.machine.world.at(AGAIN_S, self._again, name, job)
+            self.machine.world.at(RETRY_INTERVAL_S, self._again, name, job)
 
     def _again(self, name: str, job: Callable[[], Any]) -> None:
         if self._kept.get(name) is job:
@@ -126,7 +126,7 @@ class SimulatedWriter:
         if self.machine.frozen or self.machine.paused:
             self.machine.world.at(self.delay_s, self._write, jobs)
             return
-        with self.machine.clocks, contextlib.suppress(ClusterError):  # as the clerk: the gateway goes on without
+        with self.machine.clocks, contextlib.suppress(ClusterError):  # like the real writer, it ignores a failed write
             jobs[0]()
         jobs.popleft()
         if jobs:

@@ -60,12 +60,15 @@ def _nothing(_world: World, _fault: Fault) -> None:
 
 
 def _lasting(
-    least: float, most: float, **more: Callable[[random.Random], Any]
+    least: float, max_s: float, **more: Callable[[random.Random], Any]
 ) -> Callable[[random.Random], dict[str, Any]]:
     def draw(dice: random.Random) -> dict[str, Any]:
-        found = {name: one(dice) for name, one in more.items()}
-        found = {name: round(one, 4) if isinstance(one, float) else one for name, one in found.items()}
-        return {"lasts": round(dice.uniform(least, most), 3), **found}
+        drawn = {name: draw_value(dice) for name, draw_value in more.items()}
+        drawn = {
+            name: round(draw_value, 4) if isinstance(draw_value, float) else draw_value
+            for name, draw_value in drawn.items()
+        }
+        return {"lasts": round(dice.uniform(least, max_s), 3), **drawn}
 
     return draw
 
@@ -309,13 +312,13 @@ def _attribute(path: str, bad: Any, good: Any) -> tuple[Callable[[World, Fault],
 
     :param path: its name, from the machine on.
     """
-    *way, name = path.split(".")
+    *parents, name = path.split(".")
 
     def put(world: World, fault: Fault, value: Any) -> None:
-        one: Any = world.machines[fault.who]
-        for step in way:
-            one = getattr(one, step)
-        setattr(one, name, value)
+        target: Any = world.machines[fault.who]
+        for step in parents:
+            target = getattr(target, step)
+        setattr(target, name, value)
 
     return (
         lambda world, fault: put(world, fault, fault.how if bad is None else bad),
@@ -391,11 +394,11 @@ def _arbiter_back(world: ArbiterWorld, _fault: Fault) -> None:
     world.away = world.refuses = False
 
 
-def _way_cut(world: ArbiterWorld, fault: Fault) -> None:
+def _arbiter_link_cut(world: ArbiterWorld, fault: Fault) -> None:
     world.reaches[fault.who] = False
 
 
-def _way_mended(world: ArbiterWorld, fault: Fault) -> None:
+def _arbiter_link_restored(world: ArbiterWorld, fault: Fault) -> None:
     world.reaches[fault.who] = True
 
 
@@ -403,7 +406,7 @@ def _arbiter_slow(world: ArbiterWorld, fault: Fault) -> None:
     world.delay_s = fault.how
 
 
-def _arbiter_prompt(world: ArbiterWorld, _fault: Fault) -> None:
+def _arbiter_fast(world: ArbiterWorld, _fault: Fault) -> None:
     world.delay_s = ROUND_TRIP_S
 
 
@@ -476,10 +479,10 @@ KINDS: dict[str, Kind] = {
         _lasting(0.1, 20, which=lambda d: d.choice(["", "refuses"])),
         8,
     ),
-    "arbiter_cut": Kind(_of_arbiter(_way_cut), _of_arbiter(_way_mended), _lasting(0.1, 20), 12),
+    "arbiter_cut": Kind(_of_arbiter(_arbiter_link_cut), _of_arbiter(_arbiter_link_restored), _lasting(0.1, 20), 12),
     "arbiter_slow": Kind(
         _of_arbiter(_arbiter_slow),
-        _of_arbiter(_arbiter_prompt),
+        _of_arbiter(_arbiter_fast),
         _lasting(0.5, 20, how=lambda d: d.choice([0.05, 0.3, 0.5, 0.9, 0.99, 1.1, 2.0])),
         6,
     ),
@@ -517,13 +520,13 @@ def draw_faults(
     :param arbiter: there is one, and more overlap, as it is for what two faults come to.
     """
     dice = random.Random(f"faults {seed}")
-    there = ((data, NEEDS_DATA), (services, NEEDS_SERVICES), (arbiter, NEEDS_ARBITER))
-    missing = {name for is_there, names in there if not is_there for name in names}
+    features = ((data, NEEDS_DATA), (services, NEEDS_SERVICES), (arbiter, NEEDS_ARBITER))
+    missing = {name for is_there, names in features if not is_there for name in names}
     kinds = {name: kind for name, kind in KINDS.items() if name not in missing}
     counts, apart = ([1, 2, 3, 3, 4, 5], [0.02, 0.3, 2.0, 6.0, 20.0]) if arbiter else (COUNTS, APART_S)
     names = list(kinds)
     weights = [kind.weight for kind in kinds.values()]
-    found: list[Fault] = []
+    faults: list[Fault] = []
     at = dice.uniform(1, 5)
     while at < seconds:
         end = at
@@ -531,7 +534,7 @@ def draw_faults(
             name = dice.choices(names, weights)[0]
             when = round(at + (dice.choice(apart) * dice.random() if number else 0), 4)
             fault = Fault(when, name, dice.choice("ab"), **kinds[name].draw(dice))
-            found.append(fault)
+            faults.append(fault)
             end = max(end, when + fault.lasts)
         at = end + settle_s(timing, data) + dice.uniform(3, 25)
-    return found
+    return faults

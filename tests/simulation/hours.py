@@ -25,13 +25,13 @@ def one_seed(seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none"
 
 def kept(state: Path) -> list[dict[str, Any]]:
     """Return what was run already of the source as it is; a line that an interruption has cut short does not count."""
-    found = []
+    rows = []
     for line in state.read_text().splitlines() if state.exists() else ():
         try:
-            found.append(json.loads(line))
+            rows.append(json.loads(line))
         except ValueError:
             continue
-    return [row for row in found if row["source"] == digest()]
+    return [row for row in rows if row["source"] == digest()]
 
 
 def run_seeds(
@@ -42,8 +42,8 @@ def run_seeds(
     :param seconds: simulated; a run that something has ended early counts as a whole one.
     """
     done = kept(state)
-    seen = {row["seed"] for row in done}
-    seeds: Iterator[int] = (seed for seed in count(1) if seed not in seen)
+    finished_seeds = {row["seed"] for row in done}
+    seeds: Iterator[int] = (seed for seed in count(1) if seed not in finished_seeds)
     with ProcessPoolExecutor(jobs or os.cpu_count() or 1) as pool, state.open("a") as file:
         if state.stat().st_size and not state.read_text().endswith("\n"):
             file.write("\n")  # an interruption has cut the last line short
@@ -55,8 +55,8 @@ def run_seeds(
             if not running:
                 return done
             ended, running = wait(running, return_when=FIRST_COMPLETED)
-            for one in ended:
-                row = one.result()
+            for future in ended:
+                row = future.result()
                 done.append(row)
                 file.write(json.dumps(row) + "\n")
                 file.flush()
@@ -103,14 +103,14 @@ def hours(
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)
         rows = kept(state)
-    found = summary(rows)
+    totals = summary(rows)
     if as_json:
-        print(json.dumps(found))
+        print(json.dumps(totals))
     else:
         print(
-            f"{found['hours']} simulated hours, {found['seeds']} seeds, {found['faults']} faults, "
-            f"{found['terms']} terms, {found['violations']} violations"
+            f"{totals['hours']} simulated hours, {totals['seeds']} seeds, {totals['faults']} faults, "
+            f"{totals['terms']} terms, {totals['violations']} violations"
         )
-        for line in found["shrinks"]:
+        for line in totals["shrinks"]:
             print(line)
-    return 1 if found["violations"] else 0
+    return 1 if totals["violations"] else 0

@@ -12,8 +12,8 @@ from typing import Any
 from flask_hsmx_cluster.decision import bounds, events
 from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
-from flask_hsmx_cluster.decision.passive import FORGEABLE
-from flask_hsmx_cluster.heartbeat.worker_clients import KEPT_LONGER_S
+from flask_hsmx_cluster.decision.passive import ONLY_ARP_REASON
+from flask_hsmx_cluster.heartbeat.worker_clients import GRANT_MARGIN_S
 
 from .arbiter import VAIN_S, ArbiterWorld
 from .faults import Fault, settle_s
@@ -50,7 +50,7 @@ def one_arbitrated_s(timing: Timing, data: bool) -> float:
 
     A word has to end by itself, an agent listens before it asks, and what is well again counts after 5 s.
     """
-    word_s = math.ceil(timing.give_up_s) + KEPT_LONGER_S
+    word_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
     return word_s + timing.boot_hold_s + 5 + 4 * timing.interval_s + (timing.stale_wait_s if data else 0.0)
 
 
@@ -174,7 +174,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     Invariant("wall_clock", "No effect depends on the wall clock.", "the same bytes with other steps of it"),
     Invariant("reproducible", "One seed reproduces a run to the byte.", "the same bytes"),
 )
-NAMES = tuple(one.name for one in INVARIANTS)
+NAMES = tuple(invariant.name for invariant in INVARIANTS)
 
 
 @dataclass(frozen=True)
@@ -224,7 +224,7 @@ class Checks:
         self._returns: set[Term] = set()  #: terms that began because the preferred gateway was well again
         self._returned_at = float("-inf")
         self.use = world.use["a"] if isinstance(world, ArbiterWorld) else ArbiterUse.NONE
-        self._stood_s = sum(one.clocks.stood_s for one in world.machines.values())
+        self._stood_s = sum(machine.clocks.stood_s for machine in world.machines.values())
         self._under_way: list[Fault] = []
         self._parted_since = float("inf")  #: since when nothing else is wrong, and both reach the arbiter
         self._undecided_at = 0.0  #: when one of two that both serve last had no way to know better
@@ -240,7 +240,7 @@ class Checks:
     def parted(self) -> bool:
         """Return whether the two cannot hear each other: in one direction nothing passes, or one stands still."""
         world = self.world
-        if any(one.paused for one in world.machines.values()):
+        if any(machine.paused for machine in world.machines.values()):
             return True
         return any(
             all(
@@ -265,7 +265,7 @@ class Checks:
         if self.use is not ArbiterUse.NONE:
             self._watch_parted()
         if self.use is ArbiterUse.REQUIRED:
-            stood_s = sum(one.clocks.stood_s for one in self.world.machines.values())
+            stood_s = sum(machine.clocks.stood_s for machine in self.world.machines.values())
             if stood_s > self._stood_s:
                 self._stood_s = stood_s
                 self._free_at = now + timing.give_up_s
@@ -284,14 +284,14 @@ class Checks:
             self._none_since = None
         elif not serving and self._none_since is None:
             self._none_since = now
-        two = len({one.held for one in world.machines.values() if one.answers()}) == 1 and all(
-            one.answers() for one in world.machines.values()
+        two = len({machine.held for machine in world.machines.values() if machine.answers()}) == 1 and all(
+            machine.answers() for machine in world.machines.values()
         )
         if two and self._two_since is None:
             self._two_since = now
-            world.at(MAX_TWO_S + 0.001, self._look_at_two, now)
+            world.at(MAX_TWO_S + 0.001, self._check_split_brain, now)
         elif not two and self._two_since is not None:
-            self._look_at_two(self._two_since)
+            self._check_split_brain(self._two_since)
             key = "two" if self._two_since >= self._free_at else "two_parted"
             self.longest[key] = max(self.longest[key], now - self._two_since)
             self._two_since = None
@@ -300,10 +300,10 @@ class Checks:
         if twice and self._twice_since is None:
             self._twice_since = now
         elif not twice and self._twice_since is not None:
-            self._look_at_services(self._twice_since)
+            self._check_services(self._twice_since)
             self._twice_since = None
 
-    def _look_at_services(self, since: float) -> None:
+    def _check_services(self, since: float) -> None:
         if self.world.now - max(since, self._free_at) > SILENT_LEASES * self.world.timing.lease_s:
             self.violate("services_twice", f"for {self.world.now - since:.3f} s")
 
@@ -313,9 +313,9 @@ class Checks:
         Its agent is dead or stands still. The lease ends that.
         """
         ends = [
-            one.leased_at + one.leased_for_s + latest_s(one.leased_for_s) + MAX_TWO_S
-            for one in self.world.machines.values()
-            if not self._attended(one) or self._left_behind(one)
+            machine.leased_at + machine.leased_for_s + latest_s(machine.leased_for_s) + MAX_TWO_S
+            for machine in self.world.machines.values()
+            if not self._attended(machine) or self._left_behind(machine)
         ]
         unseen = self._out_of_sight or any(map(self._moved_in, self.world.machines.values()))
         return max(ends) if ends and unseen else None
@@ -338,14 +338,14 @@ class Checks:
         """
         core = machine.core
         peer = machine.peer
-        alone = core is not None and core.why == FORGEABLE
+        alone = core is not None and core.why == ONLY_ARP_REASON
         return alone and not self._attended(peer) and peer.leased_for_s <= self.world.timing.lease_s
 
     @staticmethod
     def _attended(machine: Machine) -> bool:
         return machine.runtime is not None and not machine.frozen and not machine.standing_still
 
-    def _look_at_two(self, since: float) -> None:
+    def _check_split_brain(self, since: float) -> None:
         """Two answer: is that longer than it may be?"""
         if self._two_since != since:
             return
@@ -354,28 +354,28 @@ class Checks:
             if now - max(since, self._free_at) > 1e-6:
                 self.violate("two_required", f"both have answered for {now - since:.3f} s")
             else:
-                self.world.at(max(self._free_at - now, 0.0) + MAX_TWO_S, self._look_at_two, since)
+                self.world.at(max(self._free_at - now, 0.0) + MAX_TWO_S, self._check_split_brain, since)
             return
         unattended_until = self._unattended_until()
         if unattended_until is not None and now < unattended_until:
-            self.world.at(0.05, self._look_at_two, since)
+            self.world.at(0.05, self._check_split_brain, since)
             self._free_at = max(self._free_at, now + 0.05 + two_after_parting_s(self.world.timing))
             self._undecided_at = now
         elif self._free_at == float("inf"):
-            self._look_at_two_parted(since)
-            self.world.at(0.05, self._look_at_two, since)
+            self._check_split_brain_after_partition(since)
+            self.world.at(0.05, self._check_split_brain, since)
         elif unattended_until is not None:
             self.violate("two_unattended", f"both have answered for {now - since:.3f} s")
         elif now < self._free_at:
-            self.world.at(self._free_at - now + 1e-6, self._look_at_two, since)
+            self.world.at(self._free_at - now + 1e-6, self._check_split_brain, since)
         elif now - max(since, self._free_at) > MAX_TWO_S:
             self.violate("two_holders", f"both have answered for {now - since:.3f} s")
         elif since < self._free_at:
             self.violate("two_after_parting", f"both still answer {two_after_parting_s(self.world.timing):.3f} s after")
         else:
-            self.world.at(MAX_TWO_S, self._look_at_two, since)
+            self.world.at(MAX_TWO_S, self._check_split_brain, since)
 
-    def _look_at_two_parted(self, since: float) -> None:
+    def _check_split_brain_after_partition(self, since: float) -> None:
         """Two that hear nothing of each other serve: has the arbiter had the time to end that?"""
         world = self.world
         if not isinstance(world, ArbiterWorld) or not self._arbitrated(world):
@@ -384,25 +384,27 @@ class Checks:
             self.violate("two_arbitrated", f"both have answered for {world.now - since:.3f} s")
 
     def _arbitrated(self, world: ArbiterWorld) -> bool:
-        return world.decides() and all(self._attended(one) and not one.paused for one in world.machines.values())
+        return world.decides() and all(
+            self._attended(machine) and not machine.paused for machine in world.machines.values()
+        )
 
     def _watch_parted(self) -> None:
         """Look whether one serves, when two that are parted have long had nothing but the arbiter."""
         world = self.world
         assert isinstance(world, ArbiterWorld)
-        alone = self._under_way and all(nothing_to(one) for one in self._under_way)
+        alone = self._under_way and all(nothing_to(fault) for fault in self._under_way)
         if alone and self.parted() and self._arbitrated(world):  # the end of one parting ends those that overlap it
             if self._parted_since == float("inf"):
                 self._parted_since = world.now
-                world.at(one_arbitrated_s(world.timing, world.data), self._look_at_parted, world.now)
+                world.at(one_arbitrated_s(world.timing, world.data), self._check_partition, world.now)
         else:
             self._parted_since = float("inf")
 
-    def _look_at_parted(self, since: float) -> None:
+    def _check_partition(self, since: float) -> None:
         if self._parted_since == since:
             if len(serving := self.world.serving()) != 1:
                 self.violate("one_arbitrated", f"{serving or 'nobody'} served")
-            self.world.at(0.5, self._look_at_parted, since)
+            self.world.at(0.5, self._check_partition, since)
 
     def _effect(self, machine: Machine, effect: events.Effect) -> None:
         world = self.world
@@ -411,13 +413,13 @@ class Checks:
             unseen = not world.lan.between() or machine.peer.paused
             lately = world.now < self._free_at  # what it decided upon is older than the claim
             why = machine.core.why if machine.core is not None else ""
-            told = why.startswith(SOMEBODY)
-            if told:  # by one who cannot know when the other agent is back
+            by_operator = why.startswith(SOMEBODY)
+            if by_operator:  # by one who cannot know when the other agent is back
                 required = self.use is ArbiterUse.REQUIRED  # and its word is not waited for either
                 most_s = world.timing.give_up_s if required else two_after_parting_s(world.timing)
                 self._free_at = max(self._free_at, world.now + most_s)
             hidden = self._silenced(machine) or self._left_behind(machine.peer)
-            self._out_of_sight = unseen or parted or lately or told or hidden
+            self._out_of_sight = unseen or parted or lately or by_operator or hidden
             if why.startswith("it was the preferred gateway"):
                 self._returns.add(effect.term)
                 self._returned_at = world.now
@@ -446,14 +448,14 @@ class Checks:
         """The last fault ended long enough ago: all must be well."""
         world = self.world
         if self._twice_since is not None:
-            self._look_at_services(self._twice_since)
+            self._check_services(self._twice_since)
         leading = [m.name for m in world.machines.values() if m.core is not None and m.core.role is Role.ACTIVE]
         if len(leading) != 1 or world.serving() != leading:
             self.violate("one_holder", f"active: {leading}, serving: {world.serving()}")
             return
         for machine in world.machines.values():
             core = machine.core
-            if core is None or (core.peer is None or not core.peer_fresh()) or core.maintenance:
+            if core is None or (core.peer is None or not core.is_peer_fresh()) or core.maintenance:
                 self.violate("not_converged", f"{machine.name}: no agent, or it does not hear the other one")
                 return
             if core.health.causes and core.role is Role.ACTIVE:
@@ -469,7 +471,7 @@ class Checks:
             self.violate("acknowledged_lost", f"{len(lost)} writes are neither there nor in quarantine: {lost[:5]}")
         if not machine.database.takes_writes():
             self.violate("not_converged", f"the database of {machine.name} takes no writes")
-        elif self.world.synchronous and not machine.core.data.confirms():
+        elif self.world.synchronous and not machine.core.data.commits_wait_for_peer():
             self.violate("not_converged", f"writes on {machine.name} are not confirmed by both")
 
     def served_again(self, ended: float) -> None:
@@ -501,9 +503,10 @@ class Checks:
         """Return whether a preferred gateway is getting the role back, or has just got it: that is nobody's fault."""
         cores = [machine.core for machine in self.world.machines.values() if machine.core is not None]
         passes = (
-            one.active.handover is not None and one.active.handover.motive is HandoverReason.PREFERRED for one in cores
+            core.active.handover is not None and core.active.handover.motive is HandoverReason.PREFERRED
+            for core in cores
         )
-        takes = (one.role is Role.ACTIVE and one.renewed_at is None for one in cores)
+        takes = (core.role is Role.ACTIVE and core.renewed_at is None for core in cores)
         return self.world.now < self._returned_at + RETURNED_S or any(passes) or any(takes)
 
     def returns(self) -> int:
@@ -517,11 +520,14 @@ class Checks:
 
     def damped(self) -> bool:
         """Return whether a move for health has lately been made, so that the next one waits (``health_flapping``)."""
-        return any(one.core and not one.core.damping.allows(one.core.now) for one in self.world.machines.values())
+        return any(
+            machine.core and not machine.core.damping.allows(machine.core.now)
+            for machine in self.world.machines.values()
+        )
 
     def stalled(self) -> bool:
         """Return whether a machine was seen to stand still within the hour, so that silence takes longer to prove."""
-        return any(one.core and one.core.stalls.longest_s for one in self.world.machines.values())
+        return any(machine.core and machine.core.stalls.longest_s for machine in self.world.machines.values())
 
     def knows_neighbours(self) -> bool:
         """Return whether both gateways can tell another VLAN from a dead port of the other one."""
@@ -543,13 +549,13 @@ class Checks:
         """
         world = self.world
         site = bounds.Site(world.timing, data=world.data, services=world.services)
-        most = single_fault(fault, site, fault.who != was_active, stalled, self.use)
-        if most is None:
+        limit = single_fault(fault, site, fault.who != was_active, stalled, self.use)
+        if limit is None:
             return
         for what, found_s, most_s in (
-            ("nobody answered", world.none_longest, most.none_s),
-            ("both answered", world.both, most.two_s),
-            ("both answered still", self._two_until - self.began - fault.at - fault.lasts, most.two_after_s),
+            ("nobody answered", world.none_longest, limit.none_s),
+            ("both answered", world.both, limit.two_s),
+            ("both answered still", self._two_until - self.began - fault.at - fault.lasts, limit.two_after_s),
         ):
             if found_s > most_s + 1e-6:
                 text = f"{fault.kind}: {what} for {found_s:.3f} s; the bound is {most_s:.3f} s"

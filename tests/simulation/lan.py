@@ -44,10 +44,10 @@ TAGGED = (tagged(arp_probe(b"\xc2\0\0\0\0\1"), 100), tagged(arp_probe(b"\xc2\0\0
 
 def frames_of(mac: bytes, address: str, references: bool = False) -> PortFrames:
     """Return the frames of a port with one address: here their text says what they are."""
-    asked = [BROADCAST + mac + b"P" + REFERENCE.encode()] if references else []
+    reference_probes = [BROADCAST + mac + b"P" + REFERENCE.encode()] if references else []
     announcements = tuple(BROADCAST + mac + text + address.encode() for text in (b"A", b"R"))
     built = Frames(announcements, BROADCAST + mac + b"P" + address.encode())
-    return PortFrames([built], [built.probe], asked)
+    return PortFrames([built], [built.probe], reference_probes)
 
 
 class SimulatedPort:
@@ -73,9 +73,9 @@ class SimulatedPort:
         return True
 
     def receive(self) -> list[Frame]:
-        found: list[Frame] = [HeartbeatFrame(self.machine.peer.mac, data) for data in self.path.receive()]
-        found += [self.inbox.popleft() for _ in range(min(len(self.inbox), FRAMES_PER_TURN))]
-        return found
+        frames: list[Frame] = [HeartbeatFrame(self.machine.peer.mac, data) for data in self.path.receive()]
+        frames += [self.inbox.popleft() for _ in range(min(len(self.inbox), FRAMES_PER_TURN))]
+        return frames
 
     def fileno(self) -> None:
         return None
@@ -115,7 +115,7 @@ class Guest:
             answers = [machine for machine in world.machines.values() if machine.answers()]
             if answers:
                 self.learn(world.dice.choice(answers).mac)
-        machine = next((one for one in world.machines.values() if one.mac == self.cache), None)
+        machine = next((machine for machine in world.machines.values() if machine.mac == self.cache), None)
         if machine is not None and machine.answers():
             self.served_at = now
             if world.replication is not None:
@@ -175,7 +175,7 @@ class Lan:
 
     def between(self) -> bool:
         """Return whether a question and its answer pass between the two gateways."""
-        return all(self.carries(one) for one in self.world.machines.values())
+        return all(self.carries(machine) for machine in self.world.machines.values())
 
     def broadcast(self, frame: Frame, to: Machine | None = None) -> None:
         """Let a frame of somebody else arrive at the gateways."""

@@ -16,8 +16,8 @@ from flask_hsmx_cluster.decision.model import Role, Term
 from flask_hsmx_cluster.heartbeat.announcements import Announcer
 from flask_hsmx_cluster.heartbeat.data_freshness import FreshnessTracker
 from flask_hsmx_cluster.heartbeat.datagram import Codec
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime, WatchedPort, take_turn
-from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, start_of, stock_terms
+from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime, WatchedPort, run_turn
+from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, reserve_initial_terms, start_conditions
 from flask_hsmx_cluster.heartbeat.status import degraded_since
 from flask_hsmx_cluster.heartbeat.worker_clients import (
     BEFORE_ACTIVE,
@@ -36,7 +36,7 @@ from .kernel import latest_s
 from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
 from .lease import SimulatedLease
 from .routes import DEVICE, GUESTS, OWN_ADDRESSES
-from .services import Followers
+from .services import SimulatedServices
 from .wires import SOCKET_HOLDS, SimulatedPath
 
 if TYPE_CHECKING:
@@ -47,9 +47,9 @@ CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
 #: How late the kernel usually ends a lease, s (measured). Every fourth one ends as late as it can.
 USUALLY_LATE_S = (0.01, 0.1, 0.52)
-SLOW_TICK_S = 1.0
-SLOW_EARLY_S = 0.2
-LONGEST_SLEEP_S = 0.5
+SLOW_TICK_INTERVAL_S = 1.0
+SLOW_TICK_TOLERANCE_S = 0.2
+MAX_SLEEP_S = 0.5
 #: What has not been read in one turn is read in the next, after this time, s.
 AGAIN_S = 0.00005
 #: A timer comes a little late, never early.
@@ -60,8 +60,8 @@ class Crash(BaseException):
     """The agent ends here and now, between two effects. No ``except Exception`` stops it."""
 
 
-class SimulatedSession(NodeRuntime):
-    """The shipped session, with an ear at its effects."""
+class SimulatedRuntime(NodeRuntime):
+    """The real runtime, which also reports its effects to the world."""
 
     machine: Machine
 
@@ -75,9 +75,9 @@ class SimulatedSession(NodeRuntime):
         self.machine.begins_term = not self.machine.goes_on_in(effect.term)
         super()._claim(effect)
 
-    def _ask(self) -> None:
+    def _probe_addresses(self) -> None:
         self.machine.asked.append(self.machine.world.now)
-        super()._ask()
+        super()._probe_addresses()
 
 
 class SimulatedTermMemory:
@@ -136,8 +136,8 @@ class Machine:
         self.term_memory = SimulatedTermMemory(self)
         self.keeper = FreshnessTracker(self.writer)  # type: ignore[arg-type]
         self.database = Database(self)
-        self.followers = Followers(self)
-        self.runtime: SimulatedSession | None = None
+        self.followers = SimulatedServices(self)
+        self.runtime: SimulatedRuntime | None = None
         self.trap: Callable[[], None] | None = None  #: called at each effect: crash or stand still here
         self.standing_still = False  #: in the midst of a turn
         self.back_at = 0.0  #: when its agent has started, or gone on from there, last
@@ -170,9 +170,9 @@ class Machine:
             world = self.world
             now = self.clocks.boot_s()
             plan = world.plan(self.name)
-            terms = stock_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
+            terms = reserve_initial_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
             left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
-            start = start_of(
+            start = start_conditions(
                 plan.node,
                 terms,
                 self.term_memory.recall(plan.node, CLUSTER),
@@ -225,9 +225,9 @@ class Machine:
                 )
             },
             "announcer": Announcer(self.wire),
-            **self._hands(),
+            **self._worker_clients(),
         }
-        self.runtime = SimulatedSession(
+        self.runtime = SimulatedRuntime(
             core=core,
             codec=codec,
             link_index={"lan0": DEVICE},
@@ -243,11 +243,11 @@ class Machine:
         self._ready.clear()
         self.runtime.set_frames({"lan0": frames_of(self.mac, address, world.references)})
         for port in sorted({"lan0"} | {path.port for path in plan.paths if path.name in names}):
-            self._guarded(lambda runtime, port=port: runtime.tell(events.Carrier(port, self.carrier[port])))  # type: ignore[misc]
+            self._guarded(lambda runtime, port=port: runtime.dispatch(events.Carrier(port, self.carrier[port])))  # type: ignore[misc]
         world.watch()
 
-    def _hands(self) -> dict[str, Any]:
-        """Return the agent's hands on other processes, which it keeps when settings change."""
+    def _worker_clients(self) -> dict[str, Any]:
+        """Return the clients of the workers. They are kept when settings change."""
         world = self.world
         old = self.runtime
         if old is not None:
@@ -256,7 +256,7 @@ class Machine:
         services.follow = world.services
         services.awaited = (BEFORE_ACTIVE, BEFORE_PASSIVE)
         database = DatabaseClient(self.database, world.synchronous)  # type: ignore[arg-type]
-        return {"database": database, "services": services, "arbiter": world.arbiter_hand(self)}
+        return {"database": database, "services": services, "arbiter": world.create_arbiter_client(self)}
 
     def end_agent(self) -> None:
         """The agent's processes are gone, at once; what they had not yet written is lost."""
@@ -280,11 +280,11 @@ class Machine:
             now = clocks.reading_s
             ready = self._ready
             self._ready = {}
-            take_turn(runtime, self._due, now, ready)
+            run_turn(runtime, self._due, now, ready)
             for reader in ready:
-                self._look_again(reader)
-            if self.runtime is runtime and now >= self._slow_at - (SLOW_EARLY_S if ready else 0):
-                self._slow_at = now + SLOW_TICK_S
+                self._schedule_wakeup(reader)
+            if self.runtime is runtime and now >= self._slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
+                self._slow_at = now + SLOW_TICK_INTERVAL_S
                 runtime.slow_tick(now)
                 if self.pings:
                     self.pings.tick(runtime, now)
@@ -297,7 +297,7 @@ class Machine:
         self.arm()
 
     def tell(self, event: events.Event) -> None:
-        self._within(lambda runtime: runtime.tell(event))
+        self._within(lambda runtime: runtime.dispatch(event))
 
     def perform(self, effects: list[events.Effect]) -> None:
         self._within(lambda runtime: runtime.perform(effects))
@@ -314,7 +314,7 @@ class Machine:
             return
         self._due = min(runtime.deadline(), self._slow_at)
         now = self.world.now
-        at = max(self.clocks.true_s(min(self._due, self.clocks.boot_s() + LONGEST_SLEEP_S)), now) + WAKES_LATE_S
+        at = max(self.clocks.true_s(min(self._due, self.clocks.boot_s() + MAX_SLEEP_S)), now) + WAKES_LATE_S
         if at < self._timer_at:
             self._timer_at = at
             self.world.at(at - now, self._timer, at)
@@ -353,12 +353,12 @@ class Machine:
     # What arrives -----------------------------------------------------------------------------------------
 
     def arrives(self, path: str, data: bytes) -> None:
-        found = self.paths.get(path)
-        if found is None or self.runtime is None or not self.powered or len(found.inbox) >= SOCKET_HOLDS:
+        target = self.paths.get(path)
+        if target is None or self.runtime is None or not self.powered or len(target.inbox) >= SOCKET_HOLDS:
             return
-        found.inbox.append(data)
-        assert found.reader is not None
-        self._wake(found.reader)
+        target.inbox.append(data)
+        assert target.reader is not None
+        self._wake(target.reader)
 
     def sees(self, frame: Frame) -> None:
         if self.runtime is not None and self.powered and len(self.wire.inbox) < PORT_HOLDS:
@@ -402,12 +402,12 @@ class Machine:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []
         return own + ([KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds() else [])
 
-    def set_own_address(self, there: bool) -> None:
+    def set_own_address(self, present: bool) -> None:
         """Somebody else adds or removes the port's own address."""
         address = OWN_ADDRESSES[self.name]
-        self.own_address = address if there else ""
+        self.own_address = address if present else ""
         self.world.watch()
-        self._wake(partial(self._address_event, RTM_NEWADDR if there else RTM_DELADDR, address))
+        self._wake(partial(self._address_event, RTM_NEWADDR if present else RTM_DELADDR, address))
 
     def flush(self) -> None:
         """Somebody else removes the shared address."""
@@ -453,7 +453,7 @@ class Machine:
         if fresh:
             world.watch()
             if core is None or core.role is not Role.ACTIVE:  # others' additions are told then
-                self._wake(self._kernel_told)
+                self._wake(self._notify_address_change)
 
     def expires_late(self, late_s: float) -> None:
         """Have the kernel remove the address so long after the end of its present lease."""
@@ -502,7 +502,7 @@ class Machine:
         if self.lease_until > float("-inf"):
             self.lease_until = float("-inf")
             self.lost_at = world.now
-            self._wake(self._kernel_told)
+            self._wake(self._notify_address_change)
 
     # Within -----------------------------------------------------------------------------------------------
 
@@ -528,7 +528,7 @@ class Machine:
             SimpleNamespace(draw=draw),  # type: ignore[arg-type]
         )
 
-    def _look_again(self, reader: Callable[[], None]) -> None:
+    def _schedule_wakeup(self, reader: Callable[[], None]) -> None:
         if isinstance(reader, _Reader) and reader.waits():
             self._ready[reader] = None
             self.world.at(AGAIN_S, self.turn)
@@ -548,7 +548,7 @@ class Machine:
         else:
             self.arm()
 
-    def _guarded(self, work: Callable[[SimulatedSession], None]) -> None:
+    def _guarded(self, work: Callable[[SimulatedRuntime], None]) -> None:
         runtime = self.runtime
         if runtime is None:
             return
@@ -558,7 +558,7 @@ class Machine:
             if self.runtime is runtime:
                 self.end_agent()
 
-    def _within(self, work: Callable[[SimulatedSession], None]) -> None:
+    def _within(self, work: Callable[[SimulatedRuntime], None]) -> None:
         """What other threads ask for is done at once, or in the next turn of an agent that stands still."""
         if self.frozen or self.paused or self.standing_still:
             self._ready[partial(self._guarded, work)] = None
@@ -576,21 +576,21 @@ class Machine:
     def _read_arbiter(self) -> None:
         self._take(self.runtime.arbiter if self.runtime else None)
 
-    def _take(self, hand: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
-        for event in (hand.receive() or ()) if hand else ():
+    def _take(self, client: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
+        for event in (client.receive() or ()) if client else ():
             if self.runtime:
-                self.runtime.tell(event)
+                self.runtime.dispatch(event)
 
     def _carrier(self, port: str, up: bool) -> None:
         if self.runtime:
-            self.runtime.tell(events.Carrier(port, up))
+            self.runtime.dispatch(events.Carrier(port, up))
 
     def _address_event(self, kind: int, address: str) -> None:
         body = struct.pack("=BBxxIHH4s", socket.AF_INET, GUESTS.prefixlen, DEVICE, 8, 1, socket.inet_aton(address))
         if self.runtime:
-            self.runtime.netlink([(kind, 0, memoryview(body))])
+            self.runtime.handle_netlink([(kind, 0, memoryview(body))])
 
-    def _kernel_told(self) -> None:
+    def _notify_address_change(self) -> None:
         if self.runtime:
             self.runtime.reconcile()
 

@@ -89,23 +89,23 @@ def change_settings(world: World, fault: Fault) -> None:
     revision = max(world.settings[name][0] for name in world.settings) + 1
     address = OTHER_ADDRESS if world.settings[fault.who][1] == ADDRESS else ADDRESS
     world.machines[world.other(fault.who).name].tell(events.SettingsExpected())
-    _put_in_force(world, fault.who, revision, address)
+    _apply_settings(world, fault.who, revision, address)
 
 
 def change_the_other(world: World, fault: Fault) -> None:
     revision, address = max(world.settings.values())
     for name in world.settings:
         if world.settings[name] != (revision, address):
-            _put_in_force(world, name, revision, address)
+            _apply_settings(world, name, revision, address)
 
 
-def _put_in_force(world: World, name: str, revision: int, address: str) -> None:
+def _apply_settings(world: World, name: str, revision: int, address: str) -> None:
     machine = world.machines[name]
     world.settings[name] = (revision, address)
     if machine.runtime is None:
         return
     if machine.frozen or machine.paused or machine.standing_still:
-        world.at(0.1, _put_in_force, world, name, revision, address)
+        world.at(0.1, _apply_settings, world, name, revision, address)
     else:
         world.replan(name)
 
@@ -142,7 +142,7 @@ def leave(world: World, fault: Fault) -> None:
     other = machine.peer
     if machine.runtime is None or other.runtime is None or not (machine.member and other.member):
         return
-    if any(one.frozen or one.paused or one.standing_still for one in world.machines.values()):
+    if any(machine.frozen or machine.paused or machine.standing_still for machine in world.machines.values()):
         return
     machine.perform([events.Release()])
     world.kill(fault.who)
@@ -156,7 +156,7 @@ def join(world: World, fault: Fault) -> None:
     machine = world.machines[fault.who]
     if machine.member:
         return
-    busy = any(one.frozen or one.paused or one.standing_still for one in world.machines.values())
+    busy = any(machine.frozen or machine.paused or machine.standing_still for machine in world.machines.values())
     if busy or not machine.powered or not machine.peer.powered or machine.peer.runtime is None:
         world.at(0.5, join, world, fault)
         return

@@ -35,6 +35,6 @@ class Pings:
         return True
 
     def answers(self) -> set[bytes]:
-        found = self._answers
+        answers = self._answers
         self._answers = set()
-        return found
+        return answers

@@ -21,8 +21,8 @@ _RTA_OIF = 4
 @cache
 def on_port(address: str, own: str) -> SharedAddress:
     """Return a virtual IP as the shipped code places it beside the port's own address; "" is none."""
-    held = (HeldAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
-    return placed(ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, held))
+    own_addresses = (HeldAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
+    return placed(ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses))
 
 
 @cache
@@ -45,9 +45,9 @@ class _Netlink:
             if kind == RTM_NEWADDR:
                 self.routed |= prefixlen == GUESTS.prefixlen
             elif kind == RTM_NEWROUTE:
-                told = attributes(memoryview(message)[28:])
-                on_device = told[_RTA_OIF] == struct.pack("=I", DEVICE)
-                self.routed |= on_device and ip_network((told[_RTA_DST], prefixlen)) == GUESTS
+                attrs = attributes(memoryview(message)[28:])
+                on_device = attrs[_RTA_OIF] == struct.pack("=I", DEVICE)
+                self.routed |= on_device and ip_network((attrs[_RTA_DST], prefixlen)) == GUESTS
         return {}
 
     def transact(self, batch: Sequence[bytearray], _tolerated: object) -> int:

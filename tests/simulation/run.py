@@ -82,14 +82,14 @@ class Case:
         return replace(self, faults=tuple(faults))
 
     def write(self, path: Path, about: str = "") -> None:
-        found = {"about": about, **asdict(self), "faults": [one.as_dict() for one in self.drawn().faults or ()]}
-        path.write_text(json.dumps(found, indent=1) + "\n")
+        data = {"about": about, **asdict(self), "faults": [fault.as_dict() for fault in self.drawn().faults or ()]}
+        path.write_text(json.dumps(data, indent=1) + "\n")
 
     @classmethod
     def read(cls, path: Path) -> Case:
-        found = json.loads(path.read_text())
-        found.pop("about", None)
-        return cls(**{**found, "faults": tuple(Fault(**one) for one in found["faults"])})
+        data = json.loads(path.read_text())
+        data.pop("about", None)
+        return cls(**{**data, "faults": tuple(Fault(**fault) for fault in data["faults"])})
 
 
 @dataclass
@@ -114,7 +114,7 @@ class Outcome:
             "seed": self.seed,
             "seconds": round(self.seconds, 1),
             "faults": dict(sorted(self.faults.items())),
-            "violations": [one.as_dict() for one in self.violations],
+            "violations": [violation.as_dict() for violation in self.violations],
             "digest": self.digest,
             "effects": self.effects,
             "terms": self.terms,
@@ -218,14 +218,14 @@ def _world(case: Case) -> World:
 
 def episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
     """Divide faults into groups with quiet between them."""
-    found: list[list[Fault]] = []
+    groups: list[list[Fault]] = []
     end = float("-inf")
     for fault in sorted(faults, key=lambda one: one.at):
-        if not found or fault.at > end + apart_s:
-            found.append([])
-        found[-1].append(fault)
+        if not groups or fault.at > end + apart_s:
+            groups.append([])
+        groups[-1].append(fault)
         end = max(end, fault.at + fault.lasts)
-    return found
+    return groups
 
 
 def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[str], settle: float) -> None:
@@ -233,11 +233,11 @@ def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[
     moves = checks.moves()
     world.run(max(0.0, checks.began + episode[0].at - world.now - 1e-4))
     checks.nothing_moved(moves)
-    world.forget_figures()
+    world.reset_measurements()
     world.watch()
     stalled = checks.stalled()
     serving = "".join(world.serving())
-    stated = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
+    has_bound = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
     returns = checks.returns()
     for fault in episode:
         world.at(max(0.0, checks.began + fault.at - world.now), _begin, world, checks, fault, injected)
@@ -253,7 +253,7 @@ def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[
     checks.longest["none"] = max(checks.longest["none"], world.none_longest)
     if len(episode) == 1 and checks.returns() == returns:  # else the role was somewhere else when it happened
         checks.at_passive(episode[0], serving, checks.moves() - moves)
-        if stated:
+        if has_bound:
             checks.single(episode[0], serving, stalled)
     whole_at = world.now
     moves = checks.moves()

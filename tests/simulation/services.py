@@ -17,7 +17,7 @@ SILENT_LEASES = 0.75
 
 
 @dataclass(eq=False)
-class Followers:
+class SimulatedServices:
     """The process of services and hooks, as the agent's hand on it sees it."""
 
     machine: Machine
@@ -60,9 +60,9 @@ class Followers:
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        found = self.inbox
+        messages = self.inbox
         self.inbox = []
-        return found
+        return messages
 
     def end(self) -> None:
         """The process ends with its agent."""

@@ -74,11 +74,11 @@ def _shortest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # t
 
 def shrink_to_file(case: Case, path: Path) -> int:
     """Write what suffices; return the exit status."""
-    found = shrink(case)
-    if found is None:
+    shrunk = shrink(case)
+    if shrunk is None:
         print(f"seed {case.seed}: everything held")
         return 0
-    small, name = found
+    small, name = shrunk
     small.write(path, about=f"breaks {name}")
     for fault in small.faults or ():
         print(f"{fault.at:8.3f} s  {fault.kind} {fault.who} {fault.which} {fault.how or ''} for {fault.lasts} s")

@@ -68,7 +68,7 @@ WRONG_MOMENT_S = 0.5
 
 
 @dataclass(frozen=True)
-class Most:
+class Limits:
     """The longest outage, and the longest time on two, that the product states for a single fault, s.
 
     :param two_after_s: the same, counted from the end of the fault, where two serve while it lasts.
@@ -86,7 +86,7 @@ def parts(fault: Fault) -> bool:
 
 def single_fault(
     fault: Fault, site: bounds.Site, passive: bool = False, stalled: bool = False, use: ArbiterUse = ArbiterUse.NONE
-) -> Most | None:
+) -> Limits | None:
     """Return what a single fault may cost; None where nothing is stated.
 
     :param passive: it happens to the passive gateway.
@@ -94,19 +94,19 @@ def single_fault(
     :param use: of an arbiter, whose question and answer a take-over waits for.
     """
     if use is not ArbiterUse.NONE and nothing_to(fault):
-        return Most(0.0, 0.0)
-    most = _without_arbiter(fault, site, passive, stalled)
-    if most is None or use is ArbiterUse.NONE or passive or STATED.get(fault.kind) not in ALONE:
-        return most
+        return Limits(0.0, 0.0)
+    limit = _without_arbiter(fault, site, passive, stalled)
+    if limit is None or use is ArbiterUse.NONE or passive or STATED.get(fault.kind) not in ALONE:
+        return limit
     asked_s = ROUND_TRIP_S + site.late_s
     if use is ArbiterUse.ASKED:
-        return replace(most, none_s=most.none_s + asked_s)
-    steps = (bounds.message(site), bounds.probing(site), *bounds.ready(site))
+        return replace(limit, none_s=limit.none_s + asked_s)
+    steps = (bounds.message(site), bounds.probing(site), *bounds.claim_steps(site))
     wakes_s = min(site.timing.interval_s, PROBE_INTERVAL_S)
     least_s = site.timing.give_up_s + wakes_s + asked_s + sum(step.seconds for step in steps)
     if fault.lasts < least_s:  # it is back before that
         least_s += _back_early_s(site)
-    return replace(most, none_s=max(most.none_s + asked_s, least_s))
+    return replace(limit, none_s=max(limit.none_s + asked_s, least_s))
 
 
 def _back_early_s(site: bounds.Site) -> float:
@@ -128,7 +128,7 @@ def _of_an_agent(fault: Fault, site: bounds.Site) -> bounds.Fault:
     return bounds.Fault.AGENT_DEAD if fault.lasts > taken_over_s else bounds.Fault.AGENT_THAWED
 
 
-def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bool) -> Most | None:
+def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bool) -> Limits | None:
     kind = STATED.get(fault.kind)
     if parts(fault):
         kind = bounds.Fault.SILENCED if fault.how else None
@@ -138,9 +138,9 @@ def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bo
         kind = bounds.Fault.PASSIVE
     elif kind is bounds.Fault.AGENT_THAWED:
         kind = _of_an_agent(fault, site)
-    stated = bounds.bound(kind, site)
-    none_s = stated.none_s
-    two_s = stated.two_s
+    documented = bounds.bound(kind, site)
+    none_s = documented.none_s
+    two_s = documented.two_s
     match kind:
         case bounds.Fault.POWER_OFF:
             noticed_s = bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s if stalled else none_s
@@ -156,5 +156,5 @@ def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bo
         case bounds.Fault.BOOT_TOGETHER:  # which is counted from when the later one starts
             none_s += fault.lasts + fault.how
         case bounds.Fault.SILENCED | bounds.Fault.ISOLATION:
-            return Most(none_s, two_s, bounds.bound(bounds.Fault.HEALED, site).two_s)
-    return Most(none_s, two_s)
+            return Limits(none_s, two_s, bounds.bound(bounds.Fault.HEALED, site).two_s)
+    return Limits(none_s, two_s)

@@ -24,7 +24,7 @@ def digest() -> str:
     """Return what changes with each file that a run imports: the shipped ones, and the simulator's own."""
     listing = [sys.executable, "-c", IMPORTED]
     files = subprocess.run(listing, cwd=REPOSITORY, check=True, capture_output=True, text=True).stdout.splitlines()
-    found = hashlib.sha256()
+    combined = hashlib.sha256()
     for file in files:
-        found.update(hashlib.sha256(Path(file).read_bytes()).digest())
-    return found.hexdigest()[:12]
+        combined.update(hashlib.sha256(Path(file).read_bytes()).digest())
+    return combined.hexdigest()[:12]

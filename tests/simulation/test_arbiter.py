@@ -24,13 +24,13 @@ def formed(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = 
     world = ArbiterWorld(use, seed, timing, data=data)
     world.form()
     assert active(world) == ["a"]
-    world.forget_figures()
+    world.reset_measurements()
     world.asked.clear()
     world.questions = 0
     return world
 
 
-def test_the_table_covers_every_case() -> None:
+def test_arbiter_table_covers_every_case() -> None:
     for word in ArbiterReply:
         for required in (False, True):
             may = word is ArbiterReply.GRANTED or (word is ArbiterReply.SILENT and not required)
@@ -38,7 +38,7 @@ def test_the_table_covers_every_case() -> None:
 
 
 @pytest.mark.parametrize("use", USES)
-def test_two_that_hear_each_other_never_ask(use: ArbiterUse) -> None:
+def test_connected_gateways_never_ask_the_arbiter(use: ArbiterUse) -> None:
     world = formed(use)
     world.reaches = {"a": False, "b": False}
     world.cut = frozenset({"sync", "backup"})
@@ -53,7 +53,7 @@ def test_two_that_hear_each_other_never_ask(use: ArbiterUse) -> None:
 @pytest.mark.parametrize("carriers", [False, True])
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.parametrize("seed", range(4))
-def test_cut_off_from_each_other_the_one_that_served_goes_on_alone(use: ArbiterUse, carriers: bool, seed: int) -> None:
+def test_active_gateway_stays_the_only_one_in_a_partition(use: ArbiterUse, carriers: bool, seed: int) -> None:
     world = formed(use, seed)
     world.run(seed * 0.023)
     world.isolate(carriers)
@@ -69,7 +69,7 @@ def test_cut_off_from_each_other_the_one_that_served_goes_on_alone(use: ArbiterU
 
 
 @pytest.mark.parametrize("use", USES)
-def test_a_gateway_that_dies_is_taken_over_from(use: ArbiterUse) -> None:
+def test_dead_gateway_is_replaced(use: ArbiterUse) -> None:
     world = formed(use)
     world.power_off("a")
     world.run(8)
@@ -82,7 +82,7 @@ def test_a_gateway_that_dies_is_taken_over_from(use: ArbiterUse) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 0.5, 1.0])
-def test_slow_heartbeats_make_no_claim_on_an_earlier_word_a_standstill(interval_s: float) -> None:
+def test_claim_on_an_older_grant_is_no_stall_with_slow_heartbeats(interval_s: float) -> None:
     """The word counts for longer than its renewal is due: one that claims is not late for that."""
     timing = Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s))
     for seed in range(4):
@@ -95,7 +95,7 @@ def test_slow_heartbeats_make_no_claim_on_an_earlier_word_a_standstill(interval_
         assert not any(note.kind == "late" for note in world.machines["b"].notes)
 
 
-def test_while_it_is_away_a_dead_gateway_is_taken_over_from_a_little_later() -> None:
+def test_unreachable_optional_arbiter_only_delays_a_takeover() -> None:
     world = formed(ASKED)
     world.reaches["b"] = False
     world.power_off("a")
@@ -104,7 +104,7 @@ def test_while_it_is_away_a_dead_gateway_is_taken_over_from_a_little_later() -> 
     assert 1.0 < world.none_longest < 1.3
 
 
-def test_where_it_is_required_nobody_serves_without_it() -> None:
+def test_nobody_takes_over_while_a_required_arbiter_is_unreachable() -> None:
     world = formed(REQUIRED)
     world.reaches = {"a": False, "b": False}
     world.power_off("b")
@@ -116,7 +116,7 @@ def test_where_it_is_required_nobody_serves_without_it() -> None:
     assert active(world) == ["a"]
 
 
-def test_cut_off_from_it_too_both_serve_as_without_it_unless_it_is_required() -> None:
+def test_partition_without_the_arbiter_gives_two_actives_unless_it_is_required() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, [])):
         world = formed(use)
         world.reaches = {"a": False, "b": False}
@@ -129,7 +129,7 @@ def test_cut_off_from_it_too_both_serve_as_without_it_unless_it_is_required() ->
 
 
 @pytest.mark.parametrize("frozen", [False, True])
-def test_an_active_gateway_that_is_cut_off_from_everything_has_let_go_before_the_other_one_claims(frozen: bool) -> None:
+def test_isolated_active_gateway_releases_before_the_peer_claims(frozen: bool) -> None:
     for seed in range(4):
         world = formed(REQUIRED, seed)
         world.run(seed * 0.11)
@@ -145,7 +145,7 @@ def test_an_active_gateway_that_is_cut_off_from_everything_has_let_go_before_the
         assert active(world) == ["b"]
 
 
-def test_one_that_is_cut_off_from_it_later_is_followed_when_its_word_has_ended() -> None:
+def test_gateway_that_loses_the_arbiter_is_replaced_when_its_grant_expires() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, ["b"])):
         world = formed(use)
         world.isolate()
@@ -161,7 +161,7 @@ def test_one_that_is_cut_off_from_it_later_is_followed_when_its_word_has_ended()
 
 
 @pytest.mark.parametrize("use", USES)
-def test_one_that_dies_while_they_are_cut_off_is_followed_when_its_word_has_ended(use: ArbiterUse) -> None:
+def test_gateway_that_dies_in_a_partition_is_replaced_when_its_grant_expires(use: ArbiterUse) -> None:
     world = formed(use)
     world.isolate()
     world.run(10)
@@ -173,7 +173,7 @@ def test_one_that_dies_while_they_are_cut_off_is_followed_when_its_word_has_ende
 
 
 @pytest.mark.parametrize("use", USES)
-def test_a_lossy_network_moves_nothing_and_leaves_nothing_behind(use: ArbiterUse) -> None:
+def test_lossy_network_causes_no_failover_and_leaves_no_grant(use: ArbiterUse) -> None:
     world = formed(use)
     world.loss = 0.3
     world.run(30)
@@ -184,7 +184,7 @@ def test_a_lossy_network_moves_nothing_and_leaves_nothing_behind(use: ArbiterUse
     assert not world.owner  # a death now is not waited for
 
 
-def test_a_gateway_that_is_told_too_late_releases_at_once() -> None:
+def test_late_denial_makes_the_gateway_release_at_once() -> None:
     world = formed(ASKED)
     world.reaches["a"] = False  # its first question is lost
     world.isolate()
@@ -198,7 +198,7 @@ def test_a_gateway_that_is_told_too_late_releases_at_once() -> None:
 
 @pytest.mark.parametrize("deaf", ["a", "b"])
 @pytest.mark.parametrize("use", USES)
-def test_a_cut_in_one_direction_leaves_one(use: ArbiterUse, deaf: str) -> None:
+def test_one_way_cut_leaves_one_active_gateway(use: ArbiterUse, deaf: str) -> None:
     world = formed(use)
     talker = "b" if deaf == "a" else "a"
     world.cut = frozenset(f"{path}:{talker}" for path in ALL_PATHS)
@@ -210,7 +210,7 @@ def test_a_cut_in_one_direction_leaves_one(use: ArbiterUse, deaf: str) -> None:
     assert world.both == 0 == world.none_longest
 
 
-def test_what_was_granted_is_given_back_when_the_other_one_is_heard_again() -> None:
+def test_grant_is_released_when_the_peer_is_heard_again() -> None:
     world = formed(ASKED)
     world.delay_s = 0.05
     world.isolate(carriers=False)
@@ -228,7 +228,7 @@ def test_what_was_granted_is_given_back_when_the_other_one_is_heard_again() -> N
     assert world.both == 0
 
 
-def test_an_answer_of_an_earlier_doubt_counts_for_nothing() -> None:
+def test_reply_to_an_earlier_request_is_ignored() -> None:
     world = formed(ASKED)
     core = world.machines["b"].core
     assert core is not None
@@ -237,7 +237,7 @@ def test_an_answer_of_an_earlier_doubt_counts_for_nothing() -> None:
     assert core.role is Role.PASSIVE
 
 
-def test_both_booting_cut_off_from_each_other_leave_one() -> None:
+def test_boot_in_a_partition_leaves_one_active_gateway() -> None:
     for use in USES:
         for seed in range(6):
             world = ArbiterWorld(use, seed)
@@ -250,7 +250,7 @@ def test_both_booting_cut_off_from_each_other_leave_one() -> None:
             assert world.both == 0
 
 
-def test_an_agent_that_is_restarted_goes_on_only_with_a_proof_where_it_is_required() -> None:
+def test_restarted_agent_resumes_only_with_a_proof_if_the_arbiter_is_required() -> None:
     world = formed(REQUIRED)
     world.kill("a")
     world.run(0.3)
@@ -269,9 +269,7 @@ def test_an_agent_that_is_restarted_goes_on_only_with_a_proof_where_it_is_requir
 
 @pytest.mark.parametrize("silent_s", [0.9, 1.3, 1.65])
 @pytest.mark.parametrize("data", [False, True])
-def test_a_restart_that_nobody_hears_leases_nothing_without_a_proof_where_it_is_required(
-    silent_s: float, data: bool
-) -> None:
+def test_unheard_restart_extends_no_lease_without_a_required_proof(silent_s: float, data: bool) -> None:
     world = formed(REQUIRED, data=data)
     world.reaches["a"] = False
     world.isolate(carriers=False)
@@ -280,12 +278,14 @@ def test_a_restart_that_nobody_hears_leases_nothing_without_a_proof_where_it_is_
     until = machine.lease_until
     world._tell(machine, events.RestartRequested(15.0))
     world.run(0.4)
-    assert machine.lease_until <= until and not machine.handovers[-1].ok, world.log
+    assert machine.lease_until <= until, world.log
+    assert not machine.handovers[-1].ok, world.log
     world.run(15)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
-def test_a_renewal_that_comes_after_its_proof_is_taken_back_at_once_where_it_is_required() -> None:
+def test_renewal_after_a_required_proof_expired_is_undone() -> None:
     """Its agent stands still between the decision and the kernel, and again as soon as that turn is over."""
     world = formed(REQUIRED)
     machine = world.machines["a"]
@@ -306,7 +306,7 @@ def test_a_renewal_that_comes_after_its_proof_is_taken_back_at_once_where_it_is_
     assert world.both == 0
 
 
-def test_commits_do_not_go_on_alone_before_it_has_granted() -> None:
+def test_commits_stay_synchronous_until_the_arbiter_grants() -> None:
     world = formed(ASKED, data=True)
     database = world.machines["a"].database
     world.follow("a", True)
@@ -321,7 +321,7 @@ def test_commits_do_not_go_on_alone_before_it_has_granted() -> None:
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_under_random_faults_never_two_where_it_is_required(seed: int) -> None:
+def test_required_arbiter_prevents_split_brain_under_random_faults(seed: int) -> None:
     world = formed(REQUIRED, seed)
     dice = random.Random(seed)
     for _ in range(25):
@@ -378,34 +378,34 @@ class Inert:
     def deadline(self) -> float:
         return float("inf")
 
-    def consents(self) -> bool:
+    def may_serve(self) -> bool:
         return True
 
-    settled = proven = consents
+    is_role_secure = has_recent_proof = may_serve
 
-    def outlived(self) -> bool:
+    def is_renewal_too_late(self) -> bool:
         return False
 
-    def not_before(self) -> float:
+    def earliest_claim_at(self) -> float:
         return float("-inf")
 
-    def in_words(self) -> tuple[str, ...]:
+    def describe_reply(self) -> tuple[str, ...]:
         return ()
 
     def nothing(self, *_: Any) -> None:
         pass
 
-    step = leave = heard = carrier_lost = forget_peer = nothing
+    step = leave = on_heartbeat = on_carrier_lost = forget_peer = nothing
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_without_one_every_effect_is_what_it_is_without_this_code(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arbiter_code_has_no_effect_without_an_arbiter(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     def trace() -> list[str]:
-        found: list[str] = []
+        lines: list[str] = []
 
         class Traced(ArbiterWorld):
             def performed(self, machine: Any, effects: list[events.Effect]) -> None:
-                found.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
+                lines.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
                 super().performed(machine, effects)
 
         world = Traced(ArbiterUse.NONE, seed)
@@ -414,7 +414,7 @@ def test_without_one_every_effect_is_what_it_is_without_this_code(seed: int, mon
         for _ in range(20):
             _fault(world, dice)
             world.run(dice.choice([0.05, 0.3, 2.0]))
-        return found
+        return lines
 
     with_code = trace()
     monkeypatch.setattr("flask_hsmx_cluster.decision.core.Arbiter", Inert)
@@ -422,7 +422,7 @@ def test_without_one_every_effect_is_what_it_is_without_this_code(seed: int, mon
     assert any("Claim(" in line for line in with_code)
 
 
-def test_heartbeats_say_how_it_is_used() -> None:
+def test_heartbeats_report_the_arbiter_mode() -> None:
     for use in ArbiterUse:
         world: World = ArbiterWorld(use)
         world.form()

@@ -85,7 +85,7 @@ def isolate_and_heal(world: World) -> None:
     world.isolated = True
     world.run(3 * world.timing.lease_s)
     assert active(world) == ["a", "b"]
-    world.forget_figures()
+    world.reset_measurements()
     world.cut = set()
     world.isolated = False
 
@@ -94,7 +94,7 @@ def silence_and_heal(world: World) -> None:
     world.cut = ALL_PATHS
     world.run(4 * world.timing.lease_s)
     assert active(world) == ["a", "b"]
-    world.forget_figures()
+    world.reset_measurements()
     world.cut = set()
 
 
@@ -110,7 +110,7 @@ def end_a_wait_and_heal(world: World) -> None:
     end_a_wait(world)
     world.run(world.timing.interval_s)
     assert active(world) == ["a", "b"]
-    world.forget_figures()
+    world.reset_measurements()
     world.cut = set()
 
 
@@ -173,23 +173,23 @@ def a_pair(heartbeats: str, seed: int, data: bool) -> Restarting:
     world.form()
     assert active(world) == ["a"]
     world.run(world.dice.random() * 2 * world.timing.interval_s)
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
 @pytest.mark.parametrize("heartbeats, data", [("100ms", True), ("250ms", False), ("1s", False)])
 @pytest.mark.parametrize("fault, make, leases", FAULTS, ids=NAMES)
-def test_a_bound_holds(
+def test_outage_stays_within_its_bound(
     fault: Fault, make: Callable[[Restarting], None], leases: float, heartbeats: str, data: bool
 ) -> None:
     site = Site(TIMINGS[heartbeats], data=data, services=data)
-    stated = bound(fault, site)
+    documented = bound(fault, site)
     for seed in SEEDS:
         world = a_pair(heartbeats, seed, data)
         make(world)
         world.run(leases * world.timing.lease_s)
-        assert world.none_longest <= stated.none_s + 0.001, (stated, world.log[-6:])
-        assert world.both <= stated.two_s + 0.001, (stated, world.log[-6:])
+        assert world.none_longest <= documented.none_s + 0.001, (documented, world.log[-6:])
+        assert world.both <= documented.two_s + 0.001, (documented, world.log[-6:])
         expected = MOVED.get(fault, "b")
         assert len(world.holders()) == 1 if expected is None else world.holders() == [expected], world.log[-6:]
 
@@ -219,28 +219,30 @@ ASKS = (
 
 @pytest.mark.parametrize("use", [ArbiterUse.ASKED, ArbiterUse.REQUIRED])
 @pytest.mark.parametrize("fault, make", ASKS, ids=[fault.value for fault, _ in ASKS])
-def test_a_bound_holds_where_an_arbiter_is_asked(fault: Fault, make: Callable[[World], None], use: ArbiterUse) -> None:
-    stated = bound(fault, Site(Timing(), arbiter=use))
+def test_outage_stays_within_its_bound_with_an_arbiter(
+    fault: Fault, make: Callable[[World], None], use: ArbiterUse
+) -> None:
+    documented = bound(fault, Site(Timing(), arbiter=use))
     for seed in SEEDS:
         world = ArbiterWorld(use, seed)
         world.form()
         world.run(world.dice.random())
-        world.forget_figures()
+        world.reset_measurements()
         make(world)
         world.run(8)
-        assert world.none_longest <= stated.none_s + 0.001, (stated, world.log[-6:])
-        assert world.both <= stated.two_s + 0.001, (stated, world.log[-6:])
+        assert world.none_longest <= documented.none_s + 0.001, (documented, world.log[-6:])
+        assert world.both <= documented.two_s + 0.001, (documented, world.log[-6:])
         assert len(world.holders()) == 1, world.log[-6:]
 
 
 @pytest.mark.parametrize("heartbeats", TIMINGS)
-def test_who_boots_alone_serves_within_its_bound(heartbeats: str) -> None:
+def test_gateway_that_boots_alone_serves_within_its_bound(heartbeats: str) -> None:
     for strangers in (True, False):
         world = World(3, TIMINGS[heartbeats], strangers=strangers)
         world.machines["b"].powered = False
         world.start("a")
-        stated = bound(Fault.BOOT_ALONE, Site(world.timing)).none_s
-        world.run(stated)
+        documented_s = bound(Fault.BOOT_ALONE, Site(world.timing)).none_s
+        world.run(documented_s)
         assert world.holders() == ["a"], world.log
 
 
@@ -251,8 +253,9 @@ def test_two_that_boot_together_serve_within_their_bound(heartbeats: str) -> Non
         world.start("a")
         world.run(world.dice.random() * 2)
         world.start("b")
-        stated = bound(Fault.BOOT_TOGETHER, Site(world.timing))
-        world.run(stated.none_s)
+        documented = bound(Fault.BOOT_TOGETHER, Site(world.timing))
+        world.run(documented.none_s)
         assert len(world.holders()) == 1, world.log
         world.run(5)
-        assert world.both <= stated.two_s and len(active(world)) == 1, world.log
+        assert world.both <= documented.two_s, world.log
+        assert len(active(world)) == 1, world.log

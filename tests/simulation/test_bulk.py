@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import HandoverReason
 
@@ -29,14 +30,14 @@ def test_only_a_planned_handover_waits_for_the_bulk_tables(
     world.form()
     follow(world, 1)
     database = world.machines["a"].database
-    send = database.send
+    post = database.post
     sent: dict[str, dict[str, Any]] = {}
 
-    def record(verb: str, **arguments: Any) -> bool:
-        sent[verb] = arguments
-        return send(verb, **arguments)
+    def record(request: WorkerRequest[Any]) -> bool:
+        sent[request.wire_name] = request.to_json()
+        return post(request)
 
-    monkeypatch.setattr(database, "send", record)
+    monkeypatch.setattr(database, "post", record)
     world._tell(world.machines["a"], events.FailoverRequested(motive, forced=forced))
     world.run(0.2)
     assert ("bulk" in sent["yield"]) == waits

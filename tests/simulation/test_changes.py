@@ -21,7 +21,7 @@ def core_of(world: World, name: str) -> Core:
 
 
 @pytest.mark.parametrize("after_s", [0.0, 2.3])
-def test_a_shorter_lease_is_renewed_in_its_own_time(after_s: float) -> None:
+def test_shortened_lease_is_renewed_in_time(after_s: float) -> None:
     """The next renewal of a lease of 10 s may be 2.5 s away; one of 2 s must not wait for it, nor end at once."""
     world = World(1, Timing(lease_s=10.0))
     world.form()
@@ -29,17 +29,19 @@ def test_a_shorter_lease_is_renewed_in_its_own_time(after_s: float) -> None:
     while core_of(world, "a").renewed_at == before:
         world.run(0.01)
     world.run(after_s)
-    world.forget_figures()
+    world.reset_measurements()
     world.timing = Timing(lease_s=2.0)
     for name, machine in world.machines.items():
         core_of(world, name).replan(world.plan(name), world.now)
         if name == "a":
             world._do(machine, [events.Renew()])
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.none_longest == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
+    assert world.none_longest == 0, world.log[-5:]
 
 
-def test_a_lease_that_was_short_has_lapsed_though_it_is_to_be_long() -> None:
+def test_short_lease_counts_as_expired_although_the_setting_is_longer() -> None:
     """The agent stood still while the settings came into force: the kernel has dropped the address."""
     world = World(1)
     world.form()
@@ -53,20 +55,23 @@ def test_a_lease_that_was_short_has_lapsed_though_it_is_to_be_long() -> None:
 
 
 @pytest.mark.parametrize("author", ["a", "b"])
-def test_a_virtual_ip_that_changes_first_on_one_gateway_is_no_ill_health(world: World, author: str) -> None:
+def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, author: str) -> None:
     """The passive asks for an address that nobody has yet, or has any more, for as long as it takes."""
     world.change(author, 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
     world.change("b" if author == "a" else "a", 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"], "unseen again counts"
 
 
-def test_where_the_addresses_differ_a_short_silence_is_no_death(world: World) -> None:
+def test_short_silence_causes_no_takeover_while_addresses_differ(world: World) -> None:
     """A is starved for a moment; its kernel answers, but not for the address that B asks for."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
@@ -74,14 +79,15 @@ def test_where_the_addresses_differ_a_short_silence_is_no_death(world: World) ->
     world.run(0.5)
     world.cut = set()
     world.run(1)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
     world.power_off("a")
     world.run(world.timing.lease_s + 0.2)
     assert active(world) == ["b"], "silent for a lease: gone"
 
 
 @pytest.mark.parametrize("later", [0.3, 0.7, 1.1, 1.5])
-def test_what_was_silent_before_the_addresses_changed_proves_nothing_after_it(world: World, later: float) -> None:
+def test_unanswered_probes_are_discarded_when_addresses_change(world: World, later: float) -> None:
     """A's agent stands still just after it took another address; B takes it amid a burst that had asked for the old."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
@@ -89,10 +95,12 @@ def test_what_was_silent_before_the_addresses_changed_proves_nothing_after_it(wo
     world.run(later)
     world.change("b", 1, "10.0.0.111")
     world.run(world.timing.lease_s + 1)
-    assert active(world)[-1] == "b" and world.holders() == ["b"] and world.both == 0, world.log[-5:]
+    assert active(world)[-1] == "b", world.log[-5:]
+    assert world.holders() == ["b"], world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
-def test_a_former_peer_leaves_nothing_behind(world: World) -> None:
+def test_change_of_peer_clears_its_state(world: World) -> None:
     core = core_of(world, "a")
     plan = core.plan
     former = core.peer
@@ -127,7 +135,7 @@ def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
     assert core.term.counter > former
 
 
-def test_ill_health_of_a_port_does_not_pass_to_another_that_takes_its_place(world: World) -> None:
+def test_port_fault_does_not_pass_to_the_port_that_replaces_it(world: World) -> None:
     core = core_of(world, "b")
     plan = core.plan
     core.replan(replace(plan, ports=("lan0", "wan0"), addresses=("10.0.0.100", "192.0.2.1")), world.now)
@@ -139,7 +147,7 @@ def test_ill_health_of_a_port_does_not_pass_to_another_that_takes_its_place(worl
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_gateway_whose_kernel_refuses_the_address_does_not_keep_the_other_from_it(seed: int) -> None:
+def test_peer_takes_over_if_the_kernel_rejects_the_address(seed: int) -> None:
     """Handed the role it cannot take it up, and by the tie-break's table it would be first for ever."""
     world = World(seed)
     world.form()
@@ -149,34 +157,39 @@ def test_a_gateway_whose_kernel_refuses_the_address_does_not_keep_the_other_from
     assert active(world) == ["a"]
     world.machines["b"].refuses = True
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
-    world.forget_figures()
+    world.reset_measurements()
     world.run(5)
-    assert active(world) == ["a"] and world.holders() == ["a"], world.log[-10:]
-    assert world.none_longest < 0.6 and world.both == 0, "told that it cannot, the other one waits no longer"
+    assert active(world) == ["a"], world.log[-10:]
+    assert world.holders() == ["a"], world.log[-10:]
+    assert world.none_longest < 0.6, "told that it cannot, the other one waits no longer"
+    assert world.both == 0, "told that it cannot, the other one waits no longer"
     world.run(5)
     assert not core_of(world, "b").health.causes, "it may try again"
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_a_lease_that_the_kernel_does_not_renew_is_left_before_it_ends(interval_s: float) -> None:
+def test_gateway_steps_down_before_an_unrenewable_lease_expires(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     for name, other in ("ab", "ba", "ab"):  # moves while damping is on cost nothing either
         world.machines[name].refuses = True
         world.run(5)
         assert active(world) == [other], world.log[-5:]
         world.machines[name].refuses = False
         world.run(5)
-    assert active(world) == ["b"] and world.none_longest < 0.05 and world.both == 0, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert world.none_longest < 0.05, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
-def test_one_address_that_both_refuse_moves_the_role_once_and_an_operator_as_often_as_wanted(world: World) -> None:
+def test_address_rejected_by_both_kernels_causes_one_automatic_failover(world: World) -> None:
     for machine in world.machines.values():
         machine.refuses_one = True
-    world.forget_figures()
+    world.reset_measurements()
     world.run(100)
-    assert active(world) == ["b"] and len(world.terms) == 2, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert len(world.terms) == 2, world.log[-5:]
     for name in "ab":
         world.fail_over(world.other(name).name)
         world.run(100)
@@ -186,7 +199,7 @@ def test_one_address_that_both_refuse_moves_the_role_once_and_an_operator_as_oft
     assert world.both == 0
 
 
-def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> None:
+def test_role_returns_to_the_gateway_whose_kernel_accepts_all_addresses(world: World) -> None:
     world.machines["a"].refuses_one = True
     world.run(20)
     assert active(world) == ["b"]
@@ -198,7 +211,7 @@ def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> Non
     assert active(world) == ["b"], world.log[-5:]
 
 
-def test_one_refusal_in_passing_moves_nothing(world: World) -> None:
+def test_single_transient_rejection_causes_no_failover(world: World) -> None:
     for _ in range(5):
         renewed_at = core_of(world, "a").renewed_at
         world.machines["a"].refuses_one = True
@@ -211,19 +224,20 @@ def test_one_refusal_in_passing_moves_nothing(world: World) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_whoever_waits_for_a_refusing_kernel_goes_first_though_in_maintenance(interval_s: float) -> None:
+def test_gateway_in_maintenance_claims_if_the_peers_kernel_rejects(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     core_of(world, "b").maintenance = True
     world.run(3 * interval_s)
     world.machines["a"].refuses = True
-    world.forget_figures()
+    world.reset_measurements()
     world.run(10)
-    assert active(world) == ["b"] and world.none_longest < 0.05, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert world.none_longest < 0.05, world.log[-5:]
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_two_kernels_that_have_refused_are_asked_again_soon(interval_s: float) -> None:
+def test_claim_is_retried_soon_after_both_kernels_rejected_it(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     for machine in world.machines.values():
@@ -237,7 +251,7 @@ def test_two_kernels_that_have_refused_are_asked_again_soon(interval_s: float) -
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: int) -> None:
+def test_recovered_kernel_causes_only_one_failover(seed: int) -> None:
     """Healthy again from then on: the role must not go back to the gateway whose agent is ending."""
     world = World(seed, Timing(interval_s=1.0))
     world.form()
@@ -246,16 +260,17 @@ def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: i
         world.run(0.1)
     world.machines["a"].refuses = False
     terms = len(world.terms)
-    world.forget_figures()
+    world.reset_measurements()
     world.fail_over("b", HandoverReason.STOP)
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == terms + 1, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == terms + 1, world.log[-5:]
     assert world.none_longest < 0.1
     assert world.both == 0
 
 
-def test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts(world: World) -> None:
-    """Rule 15: after an isolation in which A alone served, B is passive with the higher term."""
+def test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term(world: World) -> None:
+    """Hard case ``terms``: after an isolation in which A alone served, B is passive with the higher term."""
     world.cut = {"sync", "backup"}
     world.isolated = True
     world.run(3)
@@ -265,12 +280,14 @@ def test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts(
     world.run(1)
     assert active(world) == ["a"]
     assert core_of(world, "b").term > core_of(world, "a").term
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(1)
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"] and world.none_longest == 0 and world.both == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert world.none_longest == 0, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
 def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer(world: World) -> None:
@@ -297,14 +314,14 @@ def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: flo
 
 
 @pytest.mark.parametrize("how", ["late", "both_active"])
-def test_a_hand_over_that_is_cut_short_is_told(world: World, how: str) -> None:
+def test_interrupted_handover_is_reported(world: World, how: str) -> None:
     machine = world.machines["a"]
     core = core_of(world, "a")
     world.cut = ALL_PATHS
     world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     assert core.active.handover is not None
     if how == "late":
-        world._do(machine, core.ran_late(1.5, world.now + 0.001))
+        world._do(machine, core.recover_from_stall(1.5, world.now + 0.001))
     else:
         beat = replace(core_of(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
         core.served_since = world.now + 60
@@ -327,10 +344,11 @@ def test_the_role_is_granted_only_after_the_addresses_are_released(world: World)
     world.observers.append(look)
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
-    assert active(world) == ["b"] and done[:2] == ["a releases", "a grants"], done
+    assert active(world) == ["b"], done
+    assert done[:2] == ["a releases", "a grants"], done
 
 
-def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(world: World) -> None:
+def test_withdrawn_grant_is_not_used_after_a_stall(world: World) -> None:
     """B says that it is ready and stands still; A, hearing nothing, takes the role back; then B reads its mail."""
 
     def freeze(sender: Machine, effect: events.Effect) -> None:
@@ -348,11 +366,12 @@ def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(wor
     assert active(world) == ["a"], world.log
     world.thaw("b")
     world.run(1)
-    assert active(world) == ["a"] and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
     assert len(world.terms) == before + 1, "B has claimed as well, if only for a moment"
 
 
-def test_a_move_for_health_that_fails_again_and_again_is_told_once_a_minute(world: World) -> None:
+def test_repeatedly_failing_health_failover_is_logged_once_a_minute(world: World) -> None:
     """B does not hear A: each offer is lost, and the next one follows at once."""
     world.cut = {f"{path}:a" for path in ALL_PATHS}
     world._tell(world.machines["a"], events.HealthReport(Cause(CauseKind.DISK), True))
@@ -362,7 +381,7 @@ def test_a_move_for_health_that_fails_again_and_again_is_told_once_a_minute(worl
     assert len([note for note in machine.notes if note.kind == "handover_failed"]) == 1
 
 
-def test_terms_grow_over_both_gateways(world: World) -> None:
+def test_terms_increase_across_both_gateways(world: World) -> None:
     """One that is back before it was missed says nothing of its former term; the other one's comes after it."""
     for _ in range(3):  # its agent reserves new terms each time
         world.kill("a")
@@ -377,4 +396,5 @@ def test_terms_grow_over_both_gateways(world: World) -> None:
     world.run(0.05)
     world.power_on("a")
     world.run(5)
-    assert active(world) == ["b"] and world.terms[-1].counter > former.counter > 10, world.terms
+    assert active(world) == ["b"], world.terms
+    assert world.terms[-1].counter > former.counter > 10, world.terms

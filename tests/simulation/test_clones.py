@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import CLONE_HEARD_S
+from flask_hsmx_cluster.decision.core import CLONE_TIMEOUT_S
 from flask_hsmx_cluster.decision.model import HandoverReason
 
 from .world import World, active
@@ -16,16 +16,16 @@ def hear_clone(world: World, name: str, seconds: float) -> None:
         world.run(0.2)
 
 
-def test_no_claim_while_a_clone_is_heard_and_one_after_it(world: World) -> None:
+def test_claim_waits_until_the_clone_is_gone(world: World) -> None:
     hear_clone(world, "b", 1)
     world.power_off("a")
     hear_clone(world, "b", 20)
     assert not world.holders(), "a clone may claim as well: two machines with one identity on one address"
-    world.run(CLONE_HEARD_S + 1.5)
+    world.run(CLONE_TIMEOUT_S + 1.5)
     assert world.holders() == ["b"], world.log
 
 
-def test_a_clone_that_is_heard_first_during_the_burst_counts_too(world: World) -> None:
+def test_clone_first_heard_during_a_probe_round_blocks_the_claim(world: World) -> None:
     world.power_off("a")
     world.run(0.02)
     assert not world.holders()
@@ -33,24 +33,24 @@ def test_a_clone_that_is_heard_first_during_the_burst_counts_too(world: World) -
     assert not world.holders(), world.log
 
 
-def test_a_clone_keeps_a_hold_from_its_claim(world: World) -> None:
+def test_clone_blocks_the_claim_after_a_hold(world: World) -> None:
     world.kill("a")
     hear_clone(world, "b", 8)
     assert not world.holders(), "the kernel of a has dropped the address, and nobody may take it"
-    world.run(CLONE_HEARD_S + 1.5)
+    world.run(CLONE_TIMEOUT_S + 1.5)
     assert world.holders() == ["b"], world.log
 
 
-def test_a_clone_keeps_a_boot_hold_from_its_claim() -> None:
+def test_clone_blocks_the_claim_after_the_startup_delay() -> None:
     world = World(seed=3)
     world.start("a")
     hear_clone(world, "a", world.timing.boot_hold_s + 8)
     assert not world.holders()
-    world.run(CLONE_HEARD_S + 1.5)
+    world.run(CLONE_TIMEOUT_S + 1.5)
     assert world.holders() == ["a"], world.log
 
 
-def test_a_clone_keeps_its_twin_from_the_tie_break() -> None:
+def test_cloned_gateway_loses_the_tie_break() -> None:
     """Of two passives that hear each other the one without a clone goes first, whoever it is."""
     for name in "ab":
         world = World(seed=4)
@@ -60,7 +60,7 @@ def test_a_clone_keeps_its_twin_from_the_tie_break() -> None:
         assert active(world) == [world.other(name).name], world.log
 
 
-def test_an_active_gateway_goes_on_although_it_has_a_clone(world: World) -> None:
+def test_active_gateway_stays_active_despite_a_clone(world: World) -> None:
     hear_clone(world, "a", 10)
     assert active(world) == ["a"]
     assert world.none_longest == 0
@@ -71,4 +71,5 @@ def test_the_role_is_not_handed_to_a_gateway_that_has_a_clone(world: World) -> N
     hear_clone(world, "b", 0.4)
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
-    assert active(world) == ["a"] and not world.machines["a"].handovers[-1].ok, world.log
+    assert active(world) == ["a"], world.log
+    assert not world.machines["a"].handovers[-1].ok, world.log

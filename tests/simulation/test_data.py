@@ -17,7 +17,7 @@ def world() -> World:
     world = World(seed=3, data=True)
     world.form()
     follow(world, 1)
-    world.forget_figures()
+    world.reset_measurements()
     for machine in world.machines.values():
         machine.notes.clear()
     return world
@@ -45,7 +45,7 @@ def test_commits_wait_for_the_other_gateway_while_it_follows(world: World) -> No
     assert writable(world) == ["a"]
 
 
-def test_data_is_writable_before_the_address_comes(world: World) -> None:
+def test_database_is_writable_before_the_address_is_claimed(world: World) -> None:
     world.power_off("a")
     while not active(world):
         world.run(0.001)
@@ -58,7 +58,7 @@ def test_data_is_writable_before_the_address_comes(world: World) -> None:
 
 
 @pytest.mark.parametrize("how", ["silent", "broken"])
-def test_guests_come_first(world: World, how: str) -> None:
+def test_unresponsive_database_delays_the_address_by_its_timeout_at_most(world: World, how: str) -> None:
     """A database that does not answer keeps the address away for 0.1 s, one that refuses not at all."""
     setattr(world.machines["b"].database, how, True)
     world.power_off("a")
@@ -79,7 +79,7 @@ def test_a_hand_over_refuses_writes_first(world: World) -> None:
     assert world.none_longest < 0.05
 
 
-def test_what_is_being_given_up_is_not_renewed(world: World) -> None:
+def test_write_lease_is_not_renewed_during_a_handover(world: World) -> None:
     """The addresses are renewed while the last writes are being confirmed; no further one may be accepted then."""
     world.machines["a"].database.delay_s = 0.19
     for part in range(10):  # of the time between two renewals
@@ -95,11 +95,12 @@ def test_what_is_being_given_up_is_not_renewed(world: World) -> None:
         world.run(1.2)
 
 
-def test_an_unconfirmed_write_keeps_an_operators_hand_over_from_happening(world: World) -> None:
+def test_unconfirmed_write_aborts_a_manual_handover(world: World) -> None:
     world.machines["a"].database.confirms = False
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
-    assert active(world) == ["a"] and writable(world) == ["a"], "the data is its own again"
+    assert active(world) == ["a"], "the data is its own again"
+    assert writable(world) == ["a"], "the data is its own again"
     assert not world.machines["a"].handovers[-1].ok
     assert world.none_longest == 0
 
@@ -112,11 +113,12 @@ def test_a_forced_hand_over_happens_without_the_last_writes(world: World) -> Non
     assert writable(world) == ["b"]
 
 
-def test_a_stopping_gateway_hands_over_whatever_its_database_says(world: World) -> None:
+def test_stopping_gateway_hands_over_despite_database_errors(world: World) -> None:
     world.machines["a"].database.silent = True
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.STOP))
     world.run(0.5)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
 def test_writes_do_not_wait_for_a_dead_gateway(world: World) -> None:
@@ -141,7 +143,7 @@ def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) ->
     assert world.machines["a"].database.synchronous
 
 
-def test_commits_that_are_seen_not_to_wait_are_not_called_synchronous(world: World) -> None:
+def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) -> None:
     active_gateway = world.machines["a"]
     passive_gateway = world.machines["b"]
     assert active_gateway.core is not None
@@ -158,7 +160,7 @@ def test_commits_that_are_seen_not_to_wait_are_not_called_synchronous(world: Wor
     assert not passive_gateway.core.behind
 
 
-def test_commits_that_were_told_to_wait_are_released_although_none_was_seen_waiting(world: World) -> None:
+def test_unverified_synchronous_mode_is_switched_off_too(world: World) -> None:
     database = world.machines["a"].database
     database.ignores_mode = True
     database.tells({"event": "commit", "waited": False})
@@ -169,7 +171,7 @@ def test_commits_that_were_told_to_wait_are_released_although_none_was_seen_wait
     assert not database.synchronous
 
 
-def test_a_database_that_refuses_to_go_on_alone_is_asked_again(world: World) -> None:
+def test_refused_switch_to_asynchronous_commits_is_retried(world: World) -> None:
     world.machines["a"].database.broken = True  # a full disk takes no setting
     world.power_off("b")
     follow(world, 2)
@@ -180,7 +182,7 @@ def test_a_database_that_refuses_to_go_on_alone_is_asked_again(world: World) -> 
     assert kinds(world, "a").count("degraded") == 1
 
 
-def test_a_wish_that_was_lost_with_the_replicator_is_told_again(world: World) -> None:
+def test_commit_mode_request_lost_with_the_worker_is_repeated(world: World) -> None:
     """It was taken for fulfilled: if the other gateway was dead, commits waited for ever."""
     world.machines["a"].database.deaf = True
     world.power_off("b")
@@ -192,35 +194,35 @@ def test_a_wish_that_was_lost_with_the_replicator_is_told_again(world: World) ->
     assert kinds(world, "a").count("degraded") == 1
 
 
-def test_the_other_gateway_knows_that_writes_are_not_confirmed_before_they_are_not(world: World) -> None:
+def test_peer_is_informed_before_commits_become_asynchronous(world: World) -> None:
     world.machines["a"].database.deaf = True
     follow(world, 1, follows=False)
-    there = world.machines["b"].core
+    peer_core = world.machines["b"].core
     assert world.machines["a"].database.synchronous
-    assert there is not None
-    assert there.behind
+    assert peer_core is not None
+    assert peer_core.behind
     world.machines["a"].database.deaf = False
     follow(world, 1)
-    assert not there.behind, "what was not carried out was taken back"
+    assert not peer_core.behind, "what was not carried out was taken back"
 
 
 @pytest.mark.parametrize("lost", [0.0, 0.15, 1.0])
-def test_commits_go_on_alone_only_after_the_other_gateway_was_told(world: World, lost: float) -> None:
+def test_commits_become_asynchronous_only_after_the_peer_acknowledges(world: World, lost: float) -> None:
     """Although what told it first was lost: if it then took over, it would not say that its data is older.
 
     Where it cannot be told, they wait no longer than stated.
     """
     database = world.machines["a"].database
-    there = world.machines["b"].core
+    peer_core = world.machines["b"].core
     core = world.machines["a"].core
-    assert there is not None
+    assert peer_core is not None
     assert core is not None
-    told = {f"{path}:a" for path in ("sync", "backup", "service", "lan0 (Ethernet)")}
+    wires_from_a = {f"{path}:a" for path in ("sync", "backup", "service", "lan0 (Ethernet)")}
     at = cut_at = float("inf")
     while database.synchronous:
         since = core.data._lost_since
         if lost and since is not None and core.now - since > 0.38 and cut_at > world.now:
-            world.cut = told
+            world.cut = wires_from_a
             cut_at = world.now
         if world.now > cut_at + lost:
             world.cut = set()
@@ -229,15 +231,15 @@ def test_commits_go_on_alone_only_after_the_other_gateway_was_told(world: World,
         if round(world.now * 1000) % 100 == 0:
             world.follow("a", False)
         world.run(0.001)
-    assert there.behind == (lost < 0.2)
+    assert peer_core.behind == (lost < 0.2)
     assert world.now - at < (0.05 if not lost else 0.25)
     world.cut = set()
     follow(world, 1)
     assert database.synchronous
-    assert not there.behind
+    assert not peer_core.behind
 
 
-def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) -> None:
+def test_handover_aborted_by_a_stall_leaves_no_state(world: World) -> None:
     """Its time ran out afterwards: commits waited for the other gateway, and the agent believed that they did not."""
     machine = world.machines["a"]
     core = machine.core
@@ -246,13 +248,13 @@ def test_a_hand_over_that_a_standstill_ended_leaves_nothing_of_it(world: World) 
     world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     while not core.takeover.yielding:
         world.run(0.001)
-    core.ran_late(0.3, world.now)
+    core.recover_from_stall(0.3, world.now)
     core.wake(world.now + 0.25)
     assert machine.database.synchronous
     assert core.data.synchronous
 
 
-def test_asynchronous_by_configuration_waits_for_nobody() -> None:
+def test_asynchronous_configuration_never_waits_for_the_peer() -> None:
     world = World(seed=3, data=True, synchronous=False)
     world.form()
     database = world.machines["a"].database
@@ -267,7 +269,7 @@ def test_asynchronous_by_configuration_waits_for_nobody() -> None:
     assert [note.severity for note in world.machines["b"].notes if note.kind == "data_stale"] == ["warning"]
 
 
-def test_nobody_waits_for_a_gateway_that_has_left_the_cluster(world: World) -> None:
+def test_commits_do_not_wait_for_a_gateway_that_left_the_cluster(world: World) -> None:
     """Commits would have waited for it for ever: who is no member is never missed."""
     core = world.machines["a"].core
     assert core is not None
@@ -279,7 +281,7 @@ def test_nobody_waits_for_a_gateway_that_has_left_the_cluster(world: World) -> N
     assert active(world) == ["a"]
 
 
-def test_a_short_silence_degrades_nothing(world: World) -> None:
+def test_short_silence_keeps_commits_synchronous(world: World) -> None:
     world.cut = {f"{path}:b" for path in ("sync", "backup")}
     world.lan_up["b"] = False
     world.run(0.25)
@@ -291,7 +293,7 @@ def test_a_short_silence_degrades_nothing(world: World) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 0.3, 0.5, 1.0])
-def test_slow_heartbeats_and_one_that_is_lost_degrade_nothing(interval_s: float) -> None:
+def test_one_lost_slow_heartbeat_keeps_commits_synchronous(interval_s: float) -> None:
     """Between two heartbeats of 0.5 s the other gateway was taken for silent, twice a second."""
     world = World(3, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)), data=True)
     world.form()
@@ -300,13 +302,14 @@ def test_slow_heartbeats_and_one_that_is_lost_degrade_nothing(interval_s: float)
     world.run(0.9 * interval_s)
     world.cut = set()
     follow(world, 5)
-    assert world.machines["a"].database.synchronous and "degraded" not in kinds(world, "a"), world.log[-5:]
+    assert world.machines["a"].database.synchronous, world.log[-5:]
+    assert "degraded" not in kinds(world, "a"), world.log[-5:]
     world.power_off("b")
     world.run(2 * interval_s + 0.3)
     assert not world.machines["a"].database.synchronous
 
 
-def test_whoever_takes_over_from_a_degraded_gateway_says_so(world: World) -> None:
+def test_takeover_from_a_degraded_gateway_reports_stale_data(world: World) -> None:
     follow(world, 1, follows=False)
     world.power_off("a")
     world.run(0.5)
@@ -322,7 +325,7 @@ def test_a_clean_take_over_does_not_claim_to_be_stale(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_address(seed: int) -> None:
+def test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain(seed: int) -> None:
     """What is writable is active; after everything has healed there is exactly one."""
     world = World(seed, data=True)
     world.form()
@@ -348,7 +351,7 @@ def test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_add
             world.power_on(name)
         world.set_carrier(name, "lan0", True)
     follow(world, 12)
-    (one,) = active(world)
-    world._tell(world.machines[one], events.FailoverRequested(HandoverReason.REQUEST))
+    (winner,) = active(world)
+    world._tell(world.machines[winner], events.FailoverRequested(HandoverReason.REQUEST))
     follow(world, 3)
-    assert writable(world) == active(world) == [world.other(one).name], world.log[-8:]
+    assert writable(world) == active(world) == [world.other(winner).name], world.log[-8:]

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.health import MOVE_WAIT_S
+from flask_hsmx_cluster.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Timing
 
 from .world import ALL_PATHS, World, active
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_passive_whose_lan_was_dead_does_not_get_the_role_when_it_is_back(seed: int) -> None:
+def test_passive_gateway_does_not_take_over_when_its_lan_recovers(seed: int) -> None:
     """It could not see the address, and says so until it has asked again."""
     world = World(seed, data=bool(seed % 2))
     world.form()
@@ -21,20 +21,22 @@ def test_a_passive_whose_lan_was_dead_does_not_get_the_role_when_it_is_back(seed
     world.run(2.6 + seed * 0.05)
     world.lan_up["b"] = True
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("deaf_s", [2.4, 9.4, 15.0])
-def test_a_passive_whose_port_hears_nothing_accuses_nobody_nor_when_it_hears_again(world: World, deaf_s: float) -> None:
+def test_passive_gateway_with_a_deaf_port_reports_no_peer_fault(world: World, deaf_s: float) -> None:
     world.lan.deaf = {"b"}
     world.run(deaf_s)
     world.lan.deaf = set()
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_who_hands_over_while_its_port_hears_nothing_accuses_nobody_and_does_not_get_the_role_back(seed: int) -> None:
+def test_handover_from_a_deaf_port_does_not_bounce_back(seed: int) -> None:
     world = World(seed)
     world.form()
     world.run(30)  # it has heard guests all the time, and nobody answers for an address that is its own
@@ -42,11 +44,12 @@ def test_who_hands_over_while_its_port_hears_nothing_accuses_nobody_and_does_not
     world.run(0.3)
     world.fail_over("a")
     world.run(20)
-    assert active(world) == ["b"] and len(world.terms) == 2, world.log
+    assert active(world) == ["b"], world.log
+    assert len(world.terms) == 2, world.log
 
 
 @pytest.mark.parametrize("after_s", [4, 0])
-def test_what_an_operator_moved_the_role_away_from_moves_it_again_when_the_other_one_has_it(after_s: float) -> None:
+def test_fault_present_at_a_manual_failover_still_counts_on_the_peer(after_s: float) -> None:
     """The address of A was said not to be seen when an operator moved it to B, whose LAN is dead soon afterwards."""
     world = World(5)
     world.form()
@@ -56,14 +59,15 @@ def test_what_an_operator_moved_the_role_away_from_moves_it_again_when_the_other
     core.health.report(unseen, True, world.now)
     world.fail_over("a")
     world.run(after_s)
-    world.forget_figures()
+    world.reset_measurements()
     world.lan_up["b"] = False
-    world.run(MOVE_WAIT_S + 5)
-    assert active(world) == ["a"] and len(world.terms) == 3, world.log
-    assert world.none_longest < (3 if after_s else MOVE_WAIT_S + 1), "it was not seen once before"
+    world.run(MIN_FAILOVER_INTERVAL_S + 5)
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 3, world.log
+    assert world.none_longest < (3 if after_s else MIN_FAILOVER_INTERVAL_S + 1), "it was not seen once before"
 
 
-def test_a_passive_whose_port_passes_nothing_is_not_handed_the_role(world: World) -> None:
+def test_handover_to_a_gateway_with_a_blocked_port_is_refused(world: World) -> None:
     """It sees nothing of it itself: the carrier is up."""
     world.lan_up["b"] = False
     world.run(3)
@@ -73,16 +77,18 @@ def test_a_passive_whose_port_passes_nothing_is_not_handed_the_role(world: World
     world.fail_over("a")
     world.run(1)
     ended = world.machines["a"].handovers[-1]
-    assert active(world) == ["a"] and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
     assert not ended.ok
     assert "guests could not reach it" in ended.text
     world.lan_up["b"] = True
     world.run(5)
-    assert active(world) == ["b"] and world.none_longest < 0.05, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.05, world.log
 
 
-def test_bounced_blind_passive_does_not_dethrone_the_server(world: World) -> None:
-    """Rule 2: the passive's port comes up behind a blocking spanning tree while all cables are cut."""
+def test_passive_gateway_behind_a_blocking_port_does_not_displace_the_active(world: World) -> None:
+    """Hard case ``blind_port``: spanning tree blocks the passive's port while all cables are cut."""
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.cut = {"sync", "backup"}
@@ -94,8 +100,8 @@ def test_bounced_blind_passive_does_not_dethrone_the_server(world: World) -> Non
     assert world.machines["b"].core.phase.name == "WAITING"
 
 
-def test_dead_lan_with_carrier_up_moves_the_role(world: World) -> None:
-    """Rule 1: the active's switch port forwards nothing, its carrier stays."""
+def test_dead_lan_with_carrier_causes_a_failover(world: World) -> None:
+    """Hard case ``dead_lan``: the active's switch port forwards nothing, its carrier stays."""
     world.lan_up["a"] = False
     world.run(4)
     assert active(world) == ["b"], world.log
@@ -104,14 +110,15 @@ def test_dead_lan_with_carrier_up_moves_the_role(world: World) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 1.0])
-def test_dead_lan_of_the_passive_moves_nothing(interval_s: float) -> None:
+def test_dead_lan_of_the_passive_causes_no_failover(interval_s: float) -> None:
     """It hears nobody any more, but had heard others a moment ago; the active one still does (``dead_lan``)."""
     world = World(1, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)))
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.lan_up["b"] = False
     world.run(70)
-    assert active(world) == ["a"] and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
     world.lan_up["b"] = True
     world.run(5)
     world.lan_up["a"] = False
@@ -119,7 +126,7 @@ def test_dead_lan_of_the_passive_moves_nothing(interval_s: float) -> None:
     assert active(world) == ["b"], world.log
 
 
-def test_a_dead_lan_without_others_moves_the_role(world: World) -> None:
+def test_dead_lan_without_other_hosts_causes_a_failover(world: World) -> None:
     """Nobody is heard on either side since: the passive is believed, as it had heard others before."""
     world.strangers = False
     world.lan_up["a"] = False
@@ -128,7 +135,7 @@ def test_a_dead_lan_without_others_moves_the_role(world: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["lan_up", "deaf"])
-def test_the_silence_of_an_address_that_was_silent_before_is_no_news(world: World, name: str) -> None:
+def test_address_that_was_already_silent_is_no_evidence(world: World, name: str) -> None:
     """The passive gateway's own port passes nothing, and then the cables fail, too."""
     if name == "lan_up":
         world.lan_up.update(b=False)

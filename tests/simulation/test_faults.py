@@ -38,14 +38,16 @@ def test_returning_gateway_does_not_fail_back(world: World) -> None:
     world.run(1)
     world.power_on("a")
     world.run(8)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
-def test_operators_failover_is_quick_and_never_double(world: World) -> None:
+def test_manual_failover_is_quick_and_never_duplicates_the_address(world: World) -> None:
     machine = world.machines["a"]
     world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
-    assert active(world) == ["b"] and world.holders() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.holders() == ["b"], world.log
     assert machine.handovers[-1].ok
     assert world.both == 0
     assert world.none_longest < 0.01
@@ -71,7 +73,7 @@ def test_failover_is_refused_without_a_peer(world: World) -> None:
     assert active(world) == ["a"]
 
 
-def test_lan_cable_moves_the_role_at_once(world: World) -> None:
+def test_pulled_lan_cable_causes_an_immediate_failover(world: World) -> None:
     world.set_carrier("a", "lan0", False)
     world.run(0.1)
     assert active(world) == ["b"], world.log
@@ -81,7 +83,7 @@ def test_lan_cable_moves_the_role_at_once(world: World) -> None:
     assert active(world) == ["b"], "equal health never moves the role"
 
 
-def test_killed_agent_is_followed_within_a_lease_and_never_double(world: World) -> None:
+def test_killed_agent_is_replaced_within_a_lease_without_split_brain(world: World) -> None:
     world.kill("a")
     world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert world.holders() == ["b"], world.log
@@ -90,12 +92,12 @@ def test_killed_agent_is_followed_within_a_lease_and_never_double(world: World) 
 
 
 @pytest.mark.parametrize("moment", range(60))
-def test_killed_at_any_moment_between_two_renewals(moment: int) -> None:
+def test_agent_killed_between_two_renewals_is_replaced_in_time(moment: int) -> None:
     """The passive knows the end of the lease however short before the death it was renewed."""
     world = World(moment)
     world.form()
     world.run(0.009 * moment)
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(world.timing.lease_s + 1.3)  # the kernel may end the lease 1.1 s late
     assert world.holders() == ["b"], world.log
@@ -103,13 +105,14 @@ def test_killed_at_any_moment_between_two_renewals(moment: int) -> None:
     assert world.none_longest < 0.12
 
 
-def test_killed_and_restarted_within_the_lease_goes_on_as_the_active(world: World) -> None:
+def test_agent_restarted_within_the_lease_stays_active(world: World) -> None:
     term = world.machines["a"].terms[-1]
     world.kill("a")
     world.run(1.0)
     world.start("a", machine_boot=False)
     world.run(5)
-    assert active(world) == ["a"] and world.holders() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    assert world.holders() == ["a"], world.log
     assert world.machines["a"].terms[-1] == term
     assert world.none_longest == 0
     assert world.both == 0
@@ -118,30 +121,34 @@ def test_killed_and_restarted_within_the_lease_goes_on_as_the_active(world: Worl
 def test_frozen_agent_yields_when_thawed(world: World) -> None:
     world.freeze("a")
     world.run(5)
-    assert active(world) and world.holders() == ["b"], world.log
+    assert active(world), world.log
+    assert world.holders() == ["b"], world.log
     world.thaw("a")
     world.run(2)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
     assert world.none_longest < 0.1
 
 
-def test_short_freeze_moves_nothing(world: World) -> None:
+def test_short_freeze_causes_no_failover(world: World) -> None:
     world.freeze("a")
     world.run(1.2)
     world.thaw("a")
     world.run(3)
-    assert active(world) == ["a"] and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("cut", [{"sync"}, {"sync", "backup"}])
-def test_cut_cables_between_the_two_move_nothing(world: World, cut: set[str]) -> None:
+def test_cut_direct_cables_cause_no_failover(world: World, cut: set[str]) -> None:
     world.cut = cut
     world.run(20)
-    assert active(world) == ["a"] and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
 
 
-def test_all_authenticated_paths_cut_but_the_address_answers(world: World) -> None:
-    """Rule 3: ARP alone holds for at most two leases where Ethernet heartbeats had worked."""
+def test_arp_replies_without_heartbeats_delay_a_takeover_by_two_leases(world: World) -> None:
+    """Hard case ``forged_hold``: ARP alone holds for at most two leases where Ethernet heartbeats had worked."""
     world.cut = ALL_PATHS
     world.run(2 * world.timing.lease_s - 0.3)
     assert active(world) == ["a"], world.log
@@ -181,7 +188,7 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
     assert active(world) == ["a"]
 
 
-def test_the_two_send_their_heartbeats_together(world: World) -> None:
+def test_gateways_align_their_heartbeats(world: World) -> None:
     """Who hears a heartbeat sends its own with it if it is due soon; the pace stays."""
     sent: list[tuple[float, str]] = []
 
@@ -204,7 +211,8 @@ def test_isolation_is_the_documented_limit_and_heals_alone(world: World) -> None
     world.cut = set()
     world.isolated = False
     world.run(1)
-    assert len(active(world)) == 1 and len(world.holders()) == 1, world.log
+    assert len(active(world)) == 1, world.log
+    assert len(world.holders()) == 1, world.log
     world.run(5)
     assert len(active(world)) == 1
 
@@ -216,7 +224,7 @@ def cut_one_way(world: World, talker: str, cut: bool = True) -> None:
     world.isolated = cut  # who does not hear the other's heartbeats hears no answer for its address either
 
 
-def test_a_passive_that_hears_nothing_any_more_takes_over_and_the_other_one_sees_it(world: World) -> None:
+def test_deaf_passive_gateway_takes_over_and_the_peer_notices(world: World) -> None:
     cut_one_way(world, "a")
     world.run(3)
     assert active(world) == ["b"]
@@ -229,7 +237,7 @@ def test_a_passive_that_hears_nothing_any_more_takes_over_and_the_other_one_sees
     assert world.none_longest == 0
 
 
-def test_without_any_guest_both_keep_the_address_until_they_hear_each_other(world: World) -> None:
+def test_split_brain_without_guests_lasts_until_contact_returns(world: World) -> None:
     cut_one_way(world, "a")
     world.strangers = False
     world.run(3)
@@ -241,7 +249,7 @@ def test_without_any_guest_both_keep_the_address_until_they_hear_each_other(worl
     assert world.both - before < 0.12
 
 
-def test_an_active_that_hears_nothing_any_more_stays(world: World) -> None:
+def test_deaf_active_gateway_stays_active(world: World) -> None:
     cut_one_way(world, "b")
     world.run(10)
     assert active(world) == ["a"]
@@ -251,7 +259,7 @@ def test_an_active_that_hears_nothing_any_more_stays(world: World) -> None:
     assert world.both == world.none_longest == 0
 
 
-def test_gates_postpone_but_do_not_forbid(world: World) -> None:
+def test_gates_delay_a_takeover_but_do_not_prevent_it(world: World) -> None:
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.strangers = False
@@ -262,7 +270,7 @@ def test_gates_postpone_but_do_not_forbid(world: World) -> None:
     assert active(world) == ["b"], world.log
 
 
-def test_a_guest_with_the_address_delays_nothing(world: World) -> None:
+def test_guest_using_the_virtual_ip_does_not_delay_a_takeover(world: World) -> None:
     world.power_off("a")
     for _ in range(30):
         world.stranger_claims("b")
@@ -278,10 +286,11 @@ def test_two_that_boot_together_end_with_one_active(seed: int) -> None:
     world.run(world.dice.random() * 0.2)
     world.start("b")
     world.run(8)
-    assert len(active(world)) == 1 and world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.both == 0, world.log
 
 
-def test_alone_after_a_cold_boot(world: World) -> None:
+def test_gateway_that_boots_alone_becomes_active(world: World) -> None:
     lonely = World(3)
     lonely.machines["b"].powered = False
     lonely.start("a")
@@ -290,21 +299,23 @@ def test_alone_after_a_cold_boot(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_twenty_percent_loss_moves_nothing(seed: int) -> None:
+def test_twenty_percent_loss_causes_no_failover(seed: int) -> None:
     world = World(seed)
     world.form()
     world.loss = 0.2
     world.run(60)
-    assert active(world) == ["a"] and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
 
 
-def test_one_second_heartbeats() -> None:
+def test_failover_works_with_one_second_heartbeats() -> None:
     world = World(2, Timing(interval_s=1.0))
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.power_off("a", switched=True)
     world.run(2)
-    assert world.holders() == ["b"] and world.none_longest < 1.5, world.log
+    assert world.holders() == ["b"], world.log
+    assert world.none_longest < 1.5, world.log
 
 
 def test_a_gateway_in_maintenance_is_not_handed_the_role(world: World) -> None:
@@ -340,4 +351,5 @@ def test_two_that_boot_together_never_hold_the_address_both(first: str, apart_ms
         world.run(apart_ms / 1000)
         world.start(world.other(first).name)
         world.run(6)
-        assert world.both == 0 and len(active(world)) == 1, world.log[-6:]
+        assert world.both == 0, world.log[-6:]
+        assert len(active(world)) == 1, world.log[-6:]

@@ -19,7 +19,7 @@ CARD = Cause(CauseKind.SERVICE, 0)
 def world() -> World:
     world = World(seed=7)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
@@ -30,12 +30,12 @@ def shared() -> World:
     world.form()
     world.run(5)
     assert world.machines["a"].database.synchronous
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
-def test_of_two_active_the_one_that_served_stays(world: World) -> None:
-    """Rule 2: isolated, both claim; guests are at A's part of the switch alone. B's higher term is no reason."""
+def test_gateway_that_served_guests_wins_a_split_brain(world: World) -> None:
+    """Hard case ``blind_port``: both claim in a partition. Only A has guests, so it wins despite B's higher term."""
     world.cut = ALL_PATHS
     world.isolated = True
     world.lan_up["b"] = False
@@ -48,23 +48,25 @@ def test_of_two_active_the_one_that_served_stays(world: World) -> None:
     world.cut = set()
     world.isolated = False
     world.run(0.3)
-    assert active(world) == ["a"] and world.holders() == ["a"], world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert world.holders() == ["a"], world.log[-5:]
 
 
-def test_a_blind_port_is_believed_again_once_the_peer_was_seen_there(world: World) -> None:
+def test_blind_port_counts_again_once_the_peer_was_seen_on_it(world: World) -> None:
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.set_carrier("b", "lan0", True)
     world.run(3)
-    world.forget_figures()
+    world.reset_measurements()
     world.power_off("a", switched=True)
     world.run(0.4)
-    assert active(world) == ["b"] and world.none_longest < 0.3, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.3, world.log
 
 
 @pytest.mark.parametrize("forged", [True, False])
-def test_a_forged_answer_holds_for_two_leases_at_most(world: World, forged: bool) -> None:
-    """Rule 3: somebody answers with the dead gateway's own MAC."""
+def test_forged_arp_reply_delays_a_takeover_by_two_leases_at_most(world: World, forged: bool) -> None:
+    """Hard case ``forged_hold``: somebody answers with the dead gateway's own MAC."""
     world.lan.forged_until = world.now + 20 * forged
     world.power_off("a", switched=True)
     world.run(6)
@@ -74,8 +76,8 @@ def test_a_forged_answer_holds_for_two_leases_at_most(world: World, forged: bool
     assert held_s > world.timing.lease_s or not forged, "it was believed at first"
 
 
-def test_nor_does_it_once_the_switch_was_restarted(world: World) -> None:
-    """Rule 3: the other gateway is away for repair: its Ethernet heartbeats cannot have worked since."""
+def test_forged_arp_reply_is_also_limited_after_a_switch_restart(world: World) -> None:
+    """Hard case ``forged_hold``: the peer is away for repair, so no Ethernet heartbeat has arrived since."""
     world.kill("a")
     world.run(5)
     world.power_off("a", switched=True)
@@ -84,46 +86,50 @@ def test_nor_does_it_once_the_switch_was_restarted(world: World) -> None:
     world.set_carrier("b", "lan0", True)
     world.run(10)
     assert world.holders() == ["b"], world.log
-    world.forget_figures()
+    world.reset_measurements()
     world.stranger_claims("b", MACS["a"])
     world.lan.forged_until = world.now + 60
     world.run(60)
-    assert world.holders() == ["b"] and world.none_longest < 2 * world.timing.lease_s + 0.7, world.log
+    assert world.holders() == ["b"], world.log
+    assert world.none_longest < 2 * world.timing.lease_s + 0.7, world.log
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_no_lost_probes_end_a_hold(seed: int) -> None:
-    """Rule 4: the agent of A is dead, its kernel answers, and one frame of three is lost.
+def test_lost_probes_do_not_end_a_hold_early(seed: int) -> None:
+    """Hard case ``leaving_hold``: the agent of A is dead, its kernel answers, and one frame of three is lost.
 
     The kernel ends a lease up to 1.1 s late: so long a lost burst may make two, never before the lease's end.
     """
     world = World(seed)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(0.3)
     assert world.machines["b"].core is not None
     assert world.machines["b"].core.phase is Phase.HOLDING
     world.loss = 0.3
     world.run(world.timing.lease_s + 2.5)
-    assert active(world) == ["b"] and world.both < latest_s(world.timing.lease_s), world.log
+    assert active(world) == ["b"], world.log
+    assert world.both < latest_s(world.timing.lease_s), world.log
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_where_frames_are_lost_more_questions_end_a_hold_or_begin_none(seed: int) -> None:
-    """Rule 4: heartbeats have told of the loss before the agent of A dies. Five were too few one time in 20."""
+def test_packet_loss_raises_the_number_of_required_probes(seed: int) -> None:
+    """Hard case ``leaving_hold``: the loss is known before A's agent dies. Five probes failed one time in 20."""
     world = World(seed)
     world.form()
     world.loss = 0.2
     world.run(8)
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(world.timing.lease_s + 2.5)
-    assert active(world) == ["b"] and world.both < 0.05 and world.none_longest < 0.2, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both < 0.05, world.log
+    assert world.none_longest < 0.2, world.log
 
 
-def test_one_lost_answer_after_the_lease_is_no_silence(world: World) -> None:
-    """Rule 4: A's kernel ends the lease as late as it can, and meanwhile one question is lost."""
+def test_one_lost_reply_after_the_lease_does_not_count_as_silence(world: World) -> None:
+    """Hard case ``leaving_hold``: A's kernel ends the lease as late as it can, and meanwhile one question is lost."""
     a = world.machines["a"]
     b = world.machines["b"]
     a.expires_late(latest_s(a.leased_for_s))
@@ -139,24 +145,27 @@ def test_one_lost_answer_after_the_lease_is_no_silence(world: World) -> None:
     world.run(0.2)
     assert "b" not in active(world), world.log
     world.run(0.5)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
-def test_who_claimed_out_of_hold_releases_when_the_other_one_still_answers(world: World) -> None:
-    """Rule 4: A's kernel held the address longer than any lease lasts; its answer is a double hold."""
+def test_claim_after_a_hold_is_undone_if_the_peer_still_answers(world: World) -> None:
+    """Hard case ``leaving_hold``: A's kernel keeps the address beyond its lease, so both gateways answer."""
     world.kill("a")
     world.run(world.timing.lease_s + 1.5)
     assert active(world) == ["b"]
     world.machines["a"].leases(ADDRESS, world.timing.lease_s)
     world.machines["b"].sees(AddressClaim(MACS["a"], ADDRESS))
     world.run(0.01)
-    assert active(world) == [] and world.both < 0.01, world.log
+    assert active(world) == [], world.log
+    assert world.both < 0.01, world.log
     world.run(world.timing.lease_s + 1.5)
-    assert active(world) == ["b"] and world.holders() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.holders() == ["b"], world.log
 
 
-def test_a_commit_that_waits_when_the_role_goes_is_no_success(shared: World) -> None:
-    """Rule 5: B is dead, the commit waits; A loses the role before it could go on alone."""
+def test_waiting_commit_fails_when_the_gateway_is_demoted(shared: World) -> None:
+    """Hard case ``demotion``: B is dead, the commit waits; A loses the role before it could go on alone."""
     shared.power_off("b", switched=True)
     assert shared.replication is not None
     a = shared.machines["a"]
@@ -169,7 +178,7 @@ def test_a_commit_that_waits_when_the_role_goes_is_no_success(shared: World) -> 
 
 
 def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> None:
-    """Rule 7: and it forbids nothing."""
+    """Hard case ``gates``: and it forbids nothing."""
     b = world.machines["b"]
     b.maintenance = True
     world.start("b")
@@ -184,7 +193,7 @@ def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> No
 
 
 def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
-    """Rule 8: first one gateway's, then the other one's, and so on for a quarter of an hour."""
+    """Hard case ``health_flapping``: first one gateway's, then the other one's, and so on for a quarter of an hour."""
     moves = len(world.terms)
     for _ in range(45):
         ill = active(world)[0]
@@ -199,8 +208,8 @@ def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
     assert world.none_longest < 0.05
 
 
-def test_what_was_written_alone_is_in_quarantine_after_both_were_switched_off(shared: World) -> None:
-    """Rule 10: A wrote alone and died; B served without that, and A came back."""
+def test_unreplicated_writes_are_quarantined_after_both_were_powered_off(shared: World) -> None:
+    """Hard case ``degraded``: A wrote alone and died; B served without that, and A came back."""
     replication = shared.replication
     assert replication is not None
     shared.power_off("b")
@@ -221,12 +230,12 @@ def test_what_was_written_alone_is_in_quarantine_after_both_were_switched_off(sh
     assert alone <= a.database.quarantine
     assert replication.forgotten(b) == []
     assert b.core is not None
-    assert b.core.data.confirms()
+    assert b.core.data.commits_wait_for_peer()
 
 
 @pytest.mark.parametrize("effect", [events.Renew, events.Claim])
-def test_a_renewal_that_came_too_late_is_taken_back_at_once(world: World, effect: type) -> None:
-    """Rule 11: the agent stands still after it looked at the clock, and before the kernel does what it asked for."""
+def test_late_renewal_is_undone_at_once(world: World, effect: type) -> None:
+    """Hard case ``stalls``: the agent stalls between reading the clock and sending the renewal to the kernel."""
     a = world.machines["a"]
     if effect is events.Claim:
         world.fail_over("a")
@@ -240,12 +249,14 @@ def test_a_renewal_that_came_too_late_is_taken_back_at_once(world: World, effect
 
     world.observers.append(stand_still)
     world.run(12)
-    assert world.both == 0 and len(active(world)) == 1 and world.holders() == active(world), world.log
+    assert world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.holders() == active(world), world.log
     assert active(world) == ["b"], "it took over when A's lease had ended"
 
 
-def test_a_claim_that_stood_still_before_the_kernel_yields_to_who_serves(world: World) -> None:
-    """Rule 11: B is handed the role, stands still before it takes the address; A, unanswered, takes it back."""
+def test_stalled_claim_yields_to_the_serving_gateway(world: World) -> None:
+    """Hard case ``stalls``: B is granted the role and stalls before it adds the address. A takes the role back."""
     b = world.machines["b"]
 
     def stand_still(machine: Machine, what: events.Effect) -> None:
@@ -256,20 +267,23 @@ def test_a_claim_that_stood_still_before_the_kernel_yields_to_who_serves(world: 
     world.observers.append(stand_still)
     world.fail_over("a")
     world.run(6)
-    assert len(active(world)) == 1 and world.serving() == active(world), world.log
-    assert world.both < world.timing.interval_s + 0.05 and world.none_longest < 1, "A took it back meanwhile"
+    assert len(active(world)) == 1, world.log
+    assert world.serving() == active(world), world.log
+    assert world.both < world.timing.interval_s + 0.05, "A took it back meanwhile"
+    assert world.none_longest < 1, "A took it back meanwhile"
 
 
 @pytest.mark.parametrize("clock_too", [False, True])
 def test_a_paused_machine_whose_clock_stood_still_yields_within_a_heartbeat(world: World, clock_too: bool) -> None:
     world.pause("a", 7.0, clock_too)
     world.run(3)
-    assert len(active(world)) == 1 and world.serving() == active(world), world.log
+    assert len(active(world)) == 1, world.log
+    assert world.serving() == active(world), world.log
     assert world.both <= world.timing.interval_s + 0.05
 
 
-def test_a_conflict_is_announced_against_once_in_ten_seconds(world: World) -> None:
-    """Rule 12."""
+def test_address_conflict_triggers_one_announcement_in_ten_seconds(world: World) -> None:
+    """Hard case ``announcements``."""
     announced: list[float] = []
     world.observers.append(
         lambda machine, effect: announced.append(world.now) if isinstance(effect, events.Announce) else None
@@ -281,7 +295,7 @@ def test_a_conflict_is_announced_against_once_in_ten_seconds(world: World) -> No
 
 
 def test_a_guest_that_missed_the_announcements_is_served_again(world: World) -> None:
-    """Rule 12: its neighbour cache names the dead gateway until it looks anew."""
+    """Hard case ``announcements``: its neighbour cache names the dead gateway until it looks anew."""
     for guest in world.lan.guests:
         guest.cache = None
     world.run(3)
@@ -295,24 +309,24 @@ def test_a_guest_that_missed_the_announcements_is_served_again(world: World) -> 
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_the_right_to_write_ends_before_the_address(seed: int) -> None:
-    """Rule 14: whatever the moment at which the agent dies."""
+def test_write_lease_ends_before_the_address_lease(seed: int) -> None:
+    """Hard case ``database_lease``: whatever the moment at which the agent dies."""
     world = World(seed, data=True, replicates=True)
     world.form()
     world.run(0.37 * seed)
     a = world.machines["a"]
     world.kill("a")
     while a.holds():
-        held = a.holds()
+        holds_address = a.holds()
         writes = a.database.takes_writes()
         world.run(0.01)
-    assert held
+    assert holds_address
     assert not writes
 
 
 @pytest.mark.parametrize("number", range(1, 16))
-def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World, number: int) -> None:
-    """Rule 15: wherever the agent ends, no term is used twice, and the pair is whole again."""
+def test_crash_at_any_step_of_a_claim_never_reuses_its_term(world: World, number: int) -> None:
+    """Hard case ``terms``: wherever the agent ends, no term is used twice, and the pair is whole again."""
     for _ in range(2):
         world.machines["b"].crash_at_effect(number)
         world.fail_over("a") if active(world) == ["a"] else None
@@ -324,7 +338,8 @@ def test_a_crash_between_any_two_effects_of_a_claim_burns_its_term(world: World,
             if name == "b":
                 world.fail_over("b", HandoverReason.REQUEST)
                 world.run(2)
-    assert len(active(world)) == 1 and world.serving() == active(world), world.log[-8:]
+    assert len(active(world)) == 1, world.log[-8:]
+    assert world.serving() == active(world), world.log[-8:]
     assert len(set(world.terms)) == len(world.terms)
     assert world.both <= 0.05
     for machine in world.machines.values():

@@ -34,31 +34,32 @@ def deafen(world: World) -> None:
 
 def lose_one_answer(world: World, name: str) -> None:
     """Let time pass until a gateway has asked once more, and lose that question."""
-    asked = world.machines[name].asked
-    before = len(asked)
+    probe_times = world.machines[name].asked
+    before = len(probe_times)
     world.loss = 1.0
     for _ in range(1000):
-        if len(asked) > before:
+        if len(probe_times) > before:
             break
         world.run(0.001)
     world.loss = 0.0
 
 
-def test_a_port_that_sends_but_hears_nothing_is_found_too(world: World) -> None:
+def test_port_that_sends_but_does_not_receive_is_detected(world: World) -> None:
     """The active's heartbeats still arrive on that port, hence it takes more questions in vain."""
     deafen(world)
     world.run(5)
     assert active(world) == ["a"], "a few lost answers are no dead network"
     world.run(7)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
-def test_a_port_that_has_bounced_does_not_show_when_a_dead_agents_lease_ends() -> None:
+def test_silence_on_a_bounced_port_does_not_prove_the_lease_end() -> None:
     """Its carrier is back, and the switch passes nothing yet (spanning tree): silence since then is no proof."""
     for seed in range(12):  # kernels end leases more or less late
         world = World(seed)
         world.form()
-        world.forget_figures()
+        world.reset_measurements()
         world.kill("a")
         world.run(0.3)
         assert phase(world, "b") is Phase.HOLDING
@@ -69,11 +70,12 @@ def test_a_port_that_has_bounced_does_not_show_when_a_dead_agents_lease_ends() -
         world.run(world.machines["a"].leased_at + world.timing.lease_s - world.now + 0.03)
         world.lan_up["b"] = True
         world.run(2)
-        assert active(world) == ["b"] and world.both == 0, world.log
+        assert active(world) == ["b"], world.log
+        assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("lasts", [11.3, 20])
-def test_a_reference_that_is_dead_for_both_moves_nothing(lasts: float) -> None:
+def test_reference_that_is_dead_for_both_causes_no_failover(lasts: float) -> None:
     """Each gateway finds that out for itself, up to a second apart, and so it does when it is back."""
     for part in range(10):
         world = World(seed=part)
@@ -92,11 +94,12 @@ def test_a_reference_that_is_dead_for_both_moves_nothing(lasts: float) -> None:
     [events.MaintenanceSet(True), events.HealthReport(Cause(CauseKind.NO_REFERENCE), True)],
     ids=["maintenance", "reference"],
 )
-def test_a_closed_gate_opens_after_three_leases(world: World, gate: events.Event) -> None:
+def test_gate_stops_blocking_a_takeover_after_three_leases(world: World, gate: events.Event) -> None:
     world._tell(world.machines["b"], gate)
     world.power_off("a")
     world.run(3 * world.timing.lease_s - 0.1)
-    assert phase(world, "b") is Phase.WAITING and not active(world), world.log
+    assert phase(world, "b") is Phase.WAITING, world.log
+    assert not active(world), world.log
     world.run(1.5)
     assert active(world) == ["b"], world.log
 
@@ -114,7 +117,7 @@ def test_cables_that_flap_on_both_move_the_role_ever_more_rarely(world: World) -
     assert world.both == 0
 
 
-def test_a_gateway_that_reboots_again_and_again_moves_nothing(world: World) -> None:
+def test_repeatedly_rebooting_gateway_causes_no_further_failover(world: World) -> None:
     world.power_off("a")
     world.run(1)
     for _ in range(5):
@@ -122,24 +125,26 @@ def test_a_gateway_that_reboots_again_and_again_moves_nothing(world: World) -> N
         world.run(7)
         world.power_off("a")
         world.run(1)
-    assert active(world) == ["b"] and world.terms[-1].counter == 2, world.log
+    assert active(world) == ["b"], world.log
+    assert world.terms[-1].counter == 2, world.log
     assert world.both == 0
 
 
-def test_a_lapsed_lease_is_never_renewed_even_where_nobody_is_heard(world: World) -> None:
-    """Rule 11: nothing but the clock tells this agent that it stood still."""
+def test_expired_lease_is_never_renewed_even_without_peer_contact(world: World) -> None:
+    """Hard case ``stalls``: nothing but the clock tells this agent that it stood still."""
     world.cut = ALL_PATHS
     world.isolated = True
     world.freeze("a")
     world.run(world.timing.lease_s + 1)
-    held: list[str] = []
-    world.watchers.append(lambda: held.extend(world.holders()))
+    holders: list[str] = []
+    world.watchers.append(lambda: holders.extend(world.holders()))
     world.thaw("a")
     world.run(0.05)
-    assert "a" not in held and world.holders() == active(world) == ["b"], world.log
+    assert "a" not in holders, world.log
+    assert world.holders() == active(world) == ["b"], world.log
 
 
-def test_an_address_that_somebody_put_into_a_passive_kernel_is_taken_away(world: World) -> None:
+def test_stray_shared_address_on_the_passive_gateway_is_removed(world: World) -> None:
     world.isolated = True  # the active gateway cannot see it
     world.machines["b"].leases(ADDRESS, 1000)
     world.run(1.5)

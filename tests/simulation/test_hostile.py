@@ -28,16 +28,16 @@ Shot = tuple[str, str, bytes]
 
 def record(world: World, seconds: float, fail_over: str = "") -> Recording:
     """Return what both gateways send meanwhile, with a fail-over from one of them among it."""
-    found: Recording = {where: [] for where in world.wires}
+    recording: Recording = {where: [] for where in world.wires}
     for where, wire in world.wires.items():
-        wire.tap = found[where].append
+        wire.tap = recording[where].append
     if fail_over:
         world.fail_over(fail_over)
     world.run(seconds)
     for wire in world.wires.values():
         wire.tap = None
-    assert all(found.values())
-    return found
+    assert all(recording.values())
+    return recording
 
 
 def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Shot]:
@@ -48,7 +48,7 @@ def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Sh
         another = "service" if path != "service" else "lan0 (Ethernet)"
         for data in datagrams:
             shots += [(path, victim, data), (another, victim, data), (path, sender, data)]
-    return [one for one in shots if one[0] in paths]
+    return [shot for shot in shots if shot[0] in paths]
 
 
 def forged(world: World, recording: Recording) -> list[Shot]:
@@ -109,11 +109,11 @@ def _endless(world: World, shots: list[Shot]) -> Iterator[Shot]:
 
 
 def counters(world: World) -> Counter[str]:
-    found: Counter[str] = Counter()
+    totals: Counter[str] = Counter()
     for machine in world.machines.values():
         assert machine.runtime is not None
-        found += machine.runtime.codec.counters
-    return found
+        totals += machine.runtime.codec.counters
+    return totals
 
 
 def refused_without_a_move(world: World, shots: list[Shot]) -> Counter[str]:
@@ -122,28 +122,27 @@ def refused_without_a_move(world: World, shots: list[Shot]) -> Counter[str]:
     before = counters(world)
     fire(world, shots, 10)
     world.run(12)
-    assert active(world) == world.holders() == ["a"] and world.terms == terms, world.log
+    assert active(world) == world.holders() == ["a"], world.log
+    assert world.terms == terms, world.log
     assert world.both == world.none_longest == 0
     return counters(world) - before
 
 
-def test_a_recording_of_an_earlier_term_moves_nothing(world: World) -> None:
+def test_replay_of_an_earlier_term_causes_no_failover(world: World) -> None:
     """Signed by both, and true once: A handed over to B then, and let go of the address."""
     shots = replayed(record(world, 2, fail_over="a"))
     assert active(world) == ["b"]
     world.fail_over("b")
     world.run(2)
     assert active(world) == ["a"]
-    world.forget_figures()
+    world.reset_measurements()
     refused = refused_without_a_move(world, shots)
     assert refused[DropReason.REPLAY.value] > 1000
     assert refused[DropReason.STRANGER.value] > 1000
 
 
 @pytest.mark.parametrize("paths", [OF_GUESTS, ALL_PATHS], ids=["guests", "all"])
-def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
-    world: World, paths: frozenset[str]
-) -> None:
+def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: frozenset[str]) -> None:
     """Both agents have started anew since; each asks who is unknown to answer a number that it drew itself."""
     shots = replayed(record(world, 2), paths)
     world.fail_over("a")
@@ -153,10 +152,12 @@ def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
         world.run(1)
     for name in "ab":
         world.power_on(name)
-    world.forget_figures()
+    world.reset_measurements()
     fire(world, shots, 10)
     world.run(10)
-    assert len(active(world)) == 1 and world.holders() == active(world) and world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.holders() == active(world), world.log
+    assert world.both == 0, world.log
     assert counters(world)[DropReason.UNPROVEN.value] > 100
     terms = list(world.terms)
     world.run(5)
@@ -164,13 +165,14 @@ def test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other(
     assert world.both == 0
 
 
-def test_a_recording_of_the_dead_active_delays_no_take_over(world: World) -> None:
+def test_replay_of_the_dead_active_does_not_delay_the_takeover(world: World) -> None:
     heard = record(world, 2)
-    shots = [one for one in replayed(heard) if one[1] == "b"]
+    shots = [shot for shot in replayed(heard) if shot[1] == "b"]
     world.power_off("a", switched=True)
     fire(world, shots, 5)
     world.run(0.4)
-    assert active(world) == world.holders() == ["b"] and world.none_longest < 0.3, world.log
+    assert active(world) == world.holders() == ["b"], world.log
+    assert world.none_longest < 0.3, world.log
     world.run(5)
     assert active(world) == ["b"]
     assert world.both == 0
@@ -198,7 +200,7 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
             world.machines["a"].arrives("service", old[0])
         world.run(0.0025 if elicits else 5)
     wire.tap = None
-    world.forget_figures()
+    world.reset_measurements()
     world.power_off("a", switched=True)
     assert len(kept) > (400 if elicits else 20)
     for datagram in kept:
@@ -206,22 +208,24 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
         world.run(0.09)
         if world.holders():
             break
-    assert active(world) == world.holders() == ["b"] and world.none_longest < (1.5 if elicits else 0.4), world.log
+    assert active(world) == world.holders() == ["b"], world.log
+    assert world.none_longest < (1.5 if elicits else 0.4), world.log
 
 
-def test_forged_datagrams_move_nothing(world: World) -> None:
+def test_forged_datagrams_cause_no_failover(world: World) -> None:
     shots = forged(world, record(world, 0.5))
     refused = refused_without_a_move(world, shots)
     assert refused[DropReason.BAD_SIGNATURE.value] > 1000
     assert refused[DropReason.MALFORMED.value] > 1000
 
 
-def test_a_flood_over_the_guests_network_moves_nothing(world: World) -> None:
+def test_flood_on_the_guest_network_causes_no_failover(world: World) -> None:
     """More at once than a socket keeps: what the gateways say to each other there is lost, and the cables suffice."""
     heard = record(world, 1)
-    shots = [one for one in replayed(heard) + forged(world, heard) if one[0] in OF_GUESTS]
+    shots = [shot for shot in replayed(heard) + forged(world, heard) if shot[0] in OF_GUESTS]
     terms = list(world.terms)
     fire(world, shots, 0.4, at_once=6 * SOCKET_HOLDS)
     world.run(3)
-    assert active(world) == world.holders() == ["a"] and world.terms == terms, world.log
+    assert active(world) == world.holders() == ["a"], world.log
+    assert world.terms == terms, world.log
     assert world.both == world.none_longest == 0

@@ -95,7 +95,7 @@ def part(world: World) -> Fault:
 
 
 def single_fault(world: World, checks: Checks) -> None:
-    world.forget_figures()
+    world.reset_measurements()
     world.watch()
     world.machines["b"].refuses = True
     world.power_off("a")
@@ -215,7 +215,7 @@ ARBITRATED = {
 
 
 @pytest.mark.parametrize("break_it", BROKEN, ids=lambda one: one.__name__)
-def test_it_can_fail(break_it: Callable[[World, Checks], None]) -> None:
+def test_each_invariant_detects_its_violation(break_it: Callable[[World, Checks], None]) -> None:
     name = break_it.__name__
     data = name in ("acknowledged_lost", "confirmed_missing")
     world = World(seed=1, data=data, services=name == "services_twice", replicates=data)
@@ -227,7 +227,7 @@ def test_it_can_fail(break_it: Callable[[World, Checks], None]) -> None:
     assert active(world) == ["a"]
     assert not checks.violations
     break_it(world, checks)
-    assert name in [one.name for one in checks.violations], (checks.violations, world.log)
+    assert name in [violation.name for violation in checks.violations], (checks.violations, world.log)
 
 
 @pytest.mark.parametrize(
@@ -239,7 +239,7 @@ def test_it_can_fail(break_it: Callable[[World, Checks], None]) -> None:
     ],
     ids=["booted together", "one booted later", "joined later"],
 )
-def test_two_are_two_again_as_soon_as_both_are_back(faults: list[Fault]) -> None:
+def test_split_brain_is_checked_again_once_both_gateways_are_back(faults: list[Fault]) -> None:
     """Whether they can hear each other changes after the fault has ended, too."""
     world = World(seed=1, services=True)
     world.form()
@@ -247,16 +247,17 @@ def test_two_are_two_again_as_soon_as_both_are_back(faults: list[Fault]) -> None
     for fault in faults:
         world.at(fault.at, inject, world, fault)
     world.run(12)
-    assert len(world.serving()) == 1 and not checks.violations, world.log
+    assert len(world.serving()) == 1, world.log
+    assert not checks.violations, world.log
     passive = world.other(*world.serving())
     passive.followers.on, passive.followers._switch = True, lambda _on: None  # type: ignore[method-assign]
     holds_on(world, passive.name, 3)
     world.run(4.2)
     checks.whole()
-    assert {one.name for one in checks.violations} == {"two_holders", "services_twice"}
+    assert {violation.name for violation in checks.violations} == {"two_holders", "services_twice"}
 
 
-def test_a_term_is_not_used_twice_by_one_gateway() -> None:
+def test_term_reused_by_one_gateway_is_a_violation() -> None:
     """Not even by two that follow each other, where the disk has forgotten what it reserved."""
     world = World(seed=1)
     world.form()
@@ -269,29 +270,32 @@ def test_a_term_is_not_used_twice_by_one_gateway() -> None:
     world.run(12)
     assert len(world.terms) == 2
     assert len(set(world.terms)) == 1
-    assert "term_twice" in [one.name for one in checks.violations]
+    assert "term_twice" in [violation.name for violation in checks.violations]
 
 
-def test_two_for_shorter_than_any_fault_may_cause_are_too_long_where_the_promise_says_never() -> None:
+def test_brief_split_brain_is_a_violation_where_none_is_allowed() -> None:
     world = World(seed=1)
     world.form()
     checks = Checks(world, world.now)
-    world.forget_figures()
+    world.reset_measurements()
     world.watch()
     holds_on(world, "b")
     world.run(0.03)
     vars(world.machines["b"]).pop("drops")
     world.machines["b"].drops()
     world.run(1)
-    assert 0 < world.both < 0.04 and not checks.violations, world.log
+    assert 0 < world.both < 0.04, world.log
+    assert not checks.violations, world.log
     checks.single(Fault(0, "pause", "a"), "a")
     assert not checks.violations, "two for a heartbeat"
     checks.single(Fault(0, "pause", "b"), "a")
     checks.single(Fault(0, "kill", "a"), "a")
-    assert ["both answered for 0.0" in one.text for one in checks.violations] == [True, True], checks.violations
+    assert ["both answered for 0.0" in violation.text for violation in checks.violations] == [True, True], (
+        checks.violations
+    )
 
 
-def test_two_that_hear_each_other_again_are_not_parted_though_another_parting_was_to_last_longer() -> None:
+def test_handover_after_contact_returns_is_not_judged_as_a_partition() -> None:
     """They hand the role over then, and at some moment neither has the address."""
     world = ArbiterWorld(ArbiterUse.ASKED, seed=1)
     world.form()
@@ -304,10 +308,10 @@ def test_two_that_hear_each_other_again_are_not_parted_though_another_parting_wa
         machine.refuses = True
     world.run(invariants.one_arbitrated_s(world.timing, False) + 0.1)
     assert not world.serving()
-    assert "one_arbitrated" not in [one.name for one in checks.violations]
+    assert "one_arbitrated" not in [violation.name for violation in checks.violations]
 
 
-def test_the_moment_in_which_a_preferred_gateway_gets_the_role_back_is_not_looked_at() -> None:
+def test_gap_during_a_failback_is_no_violation() -> None:
     """Nobody has the address for some milliseconds then, and its writes are confirmed by both a little later."""
     world = World(seed=1, data=True, services=True, replicates=True)
     world.preferred = "b"
@@ -319,11 +323,14 @@ def test_the_moment_in_which_a_preferred_gateway_gets_the_role_back_is_not_looke
         if not checks.returning():
             checks.whole()
             looked += 1
-    assert active(world) == ["b"] and checks.returns() == 1 and looked > 5000 and not checks.violations, world.log
+    assert active(world) == ["b"], world.log
+    assert checks.returns() == 1, world.log
+    assert looked > 5000, world.log
+    assert not checks.violations, world.log
 
 
 @pytest.mark.parametrize("lasts", [0.1, 1, 12])
-def test_a_loss_of_power_after_a_stall_is_noticed_later(lasts: float) -> None:
+def test_power_loss_after_a_stall_has_a_longer_bound(lasts: float) -> None:
     """The machine stood still for 3 s; its silence proves nothing then before a lease is over."""
     faults = (Fault(2, "pause", "a", lasts=3), Fault(60, "power_off", "b", lasts=lasts))
     site = bounds.Site(Timing(), data=True)
@@ -339,18 +346,16 @@ def test_a_loss_of_power_after_a_stall_is_noticed_later(lasts: float) -> None:
 
 
 @pytest.mark.parametrize("fault", [Fault(2, "isolation", lasts=12), Fault(2, "cut", lasts=12, how=1, which="all")])
-def test_two_that_were_parted_are_judged_from_when_they_hear_each_other_again(
-    fault: Fault, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_split_brain_is_timed_from_the_end_of_the_partition(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
     case = Case(1, 0.1, data=False, services=False, faults=(fault,))
     outcome = run(case)
     assert not outcome.violations
     assert outcome.longest["two_parted"] > 1
     monkeypatch.setitem(bounds.BOUNDS, bounds.Fault.HEALED, lambda _site: bounds.Bound(bounds.Fault.HEALED, (), ()))
-    assert [one.name for one in run(case).violations] == ["single_fault"]
+    assert [violation.name for violation in run(case).violations] == ["single_fault"]
 
 
-def test_every_kind_of_fault_that_the_promise_states_is_compared_with_it() -> None:
+def test_every_documented_fault_is_checked_against_its_bound() -> None:
     of_more = {bounds.Fault.SILENCED, bounds.Fault.HEALED, bounds.Fault.POWER_BLINK, bounds.Fault.POWER_OFF_AFTER_STALL}
     assert set(bounds.Fault) - {*STATED.values(), *of_more} == {
         bounds.Fault.POWER_OFF_DIRECT,  # a message that was under way makes it a power-off
@@ -363,11 +368,11 @@ def test_every_kind_of_fault_that_the_promise_states_is_compared_with_it() -> No
     assert STATED.keys() == KINDS.keys() - NEEDS_ARBITER, "and each kind of fault has a bound"
 
 
-def test_every_invariant_was_broken_here_or_is_of_whole_runs() -> None:
-    assert {one.__name__ for one in BROKEN} | {"raised", "wall_clock", "reproducible"} == set(NAMES)
+def test_every_invariant_has_a_failing_example() -> None:
+    assert {broken.__name__ for broken in BROKEN} | {"raised", "wall_clock", "reproducible"} == set(NAMES)
 
 
-def test_what_a_core_raises_is_a_violation_and_shrinks(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_exception_in_the_core_is_a_violation_and_shrinks(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Many hours go on, and name the seed."""
     hand_over = Active.begin_handover
 
@@ -378,16 +383,16 @@ def test_what_a_core_raises_is_a_violation_and_shrinks(monkeypatch: pytest.Monke
 
     monkeypatch.setattr(Active, "begin_handover", raises)
     faults = (Fault(1, "cut", lasts=1, which="sync"), Fault(30, "fail_over"), Fault(31, "kill", lasts=1))
-    found = shrink(Case(1, 1.0, faults=faults))
-    assert found is not None
-    assert found[1] == "raised"
-    assert [one.kind for one in found[0].faults or ()] == ["fail_over"]
+    shrunk = shrink(Case(1, 1.0, faults=faults))
+    assert shrunk is not None
+    assert shrunk[1] == "raised"
+    assert [fault.kind for fault in shrunk[0].faults or ()] == ["fail_over"]
     monkeypatch.setattr(World, "form", lambda _world: 1 // 0)
     rows = run_seeds(120, 1.0, 1000, tmp_path / "state.jsonl", 1)
-    assert [[one["name"] for one in row["violations"]] for row in rows] == [["raised"], ["raised"]]
+    assert [[violation["name"] for violation in row["violations"]] for row in rows] == [["raised"], ["raised"]]
 
 
-def test_an_effect_of_the_wall_clock_would_show(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dependence_on_the_wall_clock_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """A gateway that tells its wall clock's time sends other bytes when that clock is put elsewhere."""
     case = Case(1, 0.2, data=False, services=False, faults=(Fault(1.0, "wall_step", "a", how=3600.0),))
     assert run(case, 0.0).digest == run(case, 1.0).digest
@@ -401,11 +406,11 @@ def test_an_effect_of_the_wall_clock_would_show(monkeypatch: pytest.MonkeyPatch)
     assert run(case, 0.0).digest != run(case, 1.0).digest
     assert not judged(case).violations, "few seeds are run twice"
     case = replace(case, seed=COMPARED_EVERY)
-    assert [one.name for one in judged(case).violations] == ["wall_clock"]
+    assert [violation.name for violation in judged(case).violations] == ["wall_clock"]
 
 
-def test_what_no_seed_decides_would_show(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unseeded_randomness_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     drawn = World.draw
     monkeypatch.setattr(World, "draw", lambda world: drawn(world)[:4] + os.urandom(4))
     case = Case(COMPARED_EVERY, 0.1, data=False, services=False, faults=())
-    assert [one.name for one in judged(case).violations] == ["reproducible"]
+    assert [violation.name for violation in judged(case).violations] == ["reproducible"]

@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.decision.bounds import Fault as Stated
 from flask_hsmx_cluster.decision.bounds import Site, bound
 from flask_hsmx_cluster.decision.evidence import LEARNED_S
-from flask_hsmx_cluster.decision.health import MOVE_WAIT_S
+from flask_hsmx_cluster.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.decision.model import NEVER, Timing
 from tests.repeats import thorough_after
 
@@ -41,7 +41,7 @@ LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
 @pytest.mark.parametrize("seed", thorough_after(10, range(80)))
-def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: int) -> None:
+def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
     data = dice.random() < 0.5
     services = dice.random() < 0.3
@@ -62,12 +62,12 @@ def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: in
     stays = Fault(dice.uniform(0, 14), lasts, dice.choice("ab"), NEVER)
     world.at(stays.at, KINDS[stays.kind].begin, world, stays)
     # After two moves for health the next one waits for twice as long.
-    world.run(max(end, stays.at) + settle_s(world.timing, data) + 2 * MOVE_WAIT_S)
+    world.run(max(end, stays.at) + settle_s(world.timing, data) + 2 * MIN_FAILOVER_INTERVAL_S)
     assert world.serving(), f"{stays}: {world.log[-20:]}"
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_passive_gateway_in_another_vlan_is_not_believed(restarted: bool) -> None:
+def test_passive_gateway_in_another_vlan_causes_no_failover(restarted: bool) -> None:
     """It hears others, and never the virtual IP; the active one has never heard it on that port, or has forgotten."""
     world = World(1)
     world.start("a", claim=True)
@@ -82,11 +82,12 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed(restarted: bool) -> N
         world.run(0.5)
         world.start("a", machine_boot=False)
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("met_s", [0.4, 5])
-def test_nor_when_the_two_had_just_met(met_s: float) -> None:
+def test_passive_gateway_in_another_vlan_causes_no_failover_soon_after_pairing(met_s: float) -> None:
     """Hardly anybody was learned beside it."""
     world = World(1)
     world.start("a", claim=True)
@@ -97,7 +98,8 @@ def test_nor_when_the_two_had_just_met(met_s: float) -> None:
     world.run(met_s)
     world.lan.leave(world.machines["b"])
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
@@ -107,27 +109,31 @@ def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
     world.run(ACQUAINTED_S)
     world.lan.leave(world.machines["a"])
     world.run(DEAD_LAN_S)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
     for guest in world.lan.guests:  # guests leave, and others come
         world.run(300)
         guest.mac = b"\xde" + guest.mac[1:]
     for name in "ab":
         world.replan(name)
     world.run(300)
-    assert active(world) == ["b"] and len(world.terms) == 2, world.log
+    assert active(world) == ["b"], world.log
+    assert len(world.terms) == 2, world.log
     world.lan_up["a"] = True
     world.run(1)
     world.fail_over("b")
     world.run(1)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
     world.run(100)
     world.lan.leave(world.machines["a"])  # whom it hears there it has heard before, but never beside the other gateway
     world.run(DEAD_LAN_S)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
 
 
 @pytest.mark.parametrize("off", [False, True])
-def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_new(off: bool) -> None:
+def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_new(off: bool) -> None:
     """Nobody is left whom the active one had heard beside it.
 
     :param off: it is switched off meanwhile, and comes back there.
@@ -150,11 +156,12 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_n
         world.lan.leave(world.machines["b"])
         world.power_on("b")
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("frozen", [False, True])
-def test_who_is_heard_at_the_moment_of_the_change_belongs_to_the_other_vlan(frozen: bool) -> None:
+def test_host_heard_during_the_vlan_change_is_not_learned(frozen: bool) -> None:
     """What waited for the agent is read in any order."""
     for phase in range(6):
         world = World(phase)
@@ -179,41 +186,44 @@ def test_an_operator_moves_the_role_out_of_another_vlan() -> None:
     world.set_carrier("a", "lan0", False)
     world.run(1)
     world.set_carrier("a", "lan0", True)
-    world.run(MOVE_WAIT_S - 15)
+    world.run(MIN_FAILOVER_INTERVAL_S - 15)
     assert active(world) == ["b"], world.log
     world.lan.leave(world.machines["b"])
     world.run(10)
     assert active(world) == ["b"], world.log
     world.fail_over("b")
     world.run(1)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
 
 
-def test_an_active_gateway_that_begins_in_another_vlan_is_found_by_its_reference_address() -> None:
+def test_active_gateway_that_starts_in_another_vlan_fails_its_reference_check() -> None:
     """The two have never met on the guests' network, and each hears others there."""
     world = World(1)
     world.references = True
     world.lan.leave(world.machines["a"])
     world.form()
     world.run(30)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
     world.run(300)
     assert active(world) == ["b"], world.log
 
 
 @pytest.mark.parametrize("both_s", [5, 20, 40])
-def test_a_network_that_is_dead_for_both_is_tried_again(both_s: float) -> None:
+def test_failover_is_retried_after_the_network_was_dead_for_both(both_s: float) -> None:
     """The role has moved in vain. Then the port of the gateway that gave it away works again, the other one's not."""
     world = World(1)
     world.form()
     world.lan_up.update(a=False, b=False)
     world.run(both_s)
     world.lan_up["a"] = True
-    world.run(MOVE_WAIT_S + 5)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    world.run(MIN_FAILOVER_INTERVAL_S + 5)
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
 
 
-def test_who_stood_still_does_not_wait_for_newer_data_again() -> None:
+def test_stalled_gateway_does_not_repeat_the_stale_data_wait() -> None:
     world = World(5, replace(Timing(), stale_wait_s=NEVER), data=True)
     world.form()
     world.power_off("b")
@@ -237,19 +247,21 @@ def test_a_preferred_gateway_does_not_get_the_role_back_on_a_dead_port() -> None
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"]
-    world.forget_figures()
+    world.reset_measurements()
     world.run(200)
-    assert active(world) == ["b"] and world.none_longest == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest == 0, world.log
 
 
 @pytest.mark.parametrize("lives_s", [0.7, 1.5])
-def test_a_new_agent_that_dies_soon_is_not_waited_for_as_its_restart_was(lives_s: float) -> None:
+def test_agent_that_dies_after_a_restart_gets_no_restart_grace(lives_s: float) -> None:
     world = formed()
     assert world.ask_restart("a", 60)
     world.run(0.5)
     world.start("a", machine_boot=False)
     world.run(lives_s)
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(world.timing.lease_s + 3)
-    assert active(world) == ["b"] and world.none_longest < 0.2, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.2, world.log

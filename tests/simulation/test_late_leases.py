@@ -10,7 +10,7 @@ from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
 
 from .kernel import latest_s
 from .test_arbiter import formed
-from .test_asking import most_in_a_second
+from .test_asking import max_per_second
 from .world import World
 
 #: The lease of the settings, and that of a restart from which the agent does not come back, s.
@@ -39,18 +39,19 @@ def test_the_stated_bound_covers_every_lease_on_every_kernel() -> None:
 
 @pytest.mark.parametrize("share", [0.73, 0.85, 1.0])
 @pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)
-def test_a_late_end_is_seen_at_once_with_few_probes(lease_s: int, restart_s: int, share: float) -> None:
+def test_late_lease_expiry_is_detected_at_once_with_few_probes(lease_s: int, restart_s: int, share: float) -> None:
     world = World(1, Timing(lease_s=lease_s))
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.run(agent_ends(world, restart_s, share) + 1)
-    assert world.serving() == ["b"] and world.both == 0, world.log
+    assert world.serving() == ["b"], world.log
+    assert world.both == 0, world.log
     assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
-    assert most_in_a_second(world.machines["b"].asked) <= 22, "what docs/how-it-works.md says"
+    assert max_per_second(world.machines["b"].asked) <= 22, "what docs/how-it-works.md says"
 
 
 @pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)
-def test_never_two_with_a_required_arbiter(lease_s: int, restart_s: int) -> None:
+def test_required_arbiter_prevents_split_brain_despite_a_late_expiry(lease_s: int, restart_s: int) -> None:
     """The active gateway is cut off from everything. Its last renewal comes just before its proof is too old."""
     world = formed(ArbiterUse.REQUIRED, timing=Timing(lease_s=lease_s))
     machine = world.machines["a"]
@@ -63,4 +64,5 @@ def test_never_two_with_a_required_arbiter(lease_s: int, restart_s: int) -> None
         world.run(machine.core.arbiter.echoed_at + timing.proof_s - 0.001 - world.now)
         machine.perform([events.Renew()])
     world.run(agent_ends(world) + 2)
-    assert world.serving() == ["b"] and world.both == 0, world.log
+    assert world.serving() == ["b"], world.log
+    assert world.both == 0, world.log

@@ -7,17 +7,21 @@ import pytest
 from .world import World, active
 
 
-def test_an_active_gateway_that_is_back_before_it_was_missed_is_not_waited_for(world: World) -> None:
+def test_takeover_does_not_wait_for_a_quickly_rebooted_peer(world: World) -> None:
     """A container starts again within a long heartbeat: it listens and has nothing, and the other one has listened."""
     world.power_off("a", switched=True)
     world.run(0.05)
     world.power_on("a")
     world.run(1)
-    assert world.holders() == ["b"] and active(world) == ["b"], world.log
-    assert world.none_longest < 0.05 + 3 * world.timing.interval_s + 0.1 and world.both == 0, world.log
+    assert world.holders() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.05 + 3 * world.timing.interval_s + 0.1, world.log
+    assert world.both == 0, world.log
 
 
-def test_a_listener_whose_kernel_still_answers_is_waited_for(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_takeover_waits_for_a_starting_peer_whose_kernel_still_answers(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Its agent was started again without a term to go on with, and its kernel does not let go."""
     machine = world.machines["a"]
     machine.term_memory.forget()
@@ -26,13 +30,15 @@ def test_a_listener_whose_kernel_still_answers_is_waited_for(world: World, monke
     world.run(0.02)
     machine.start_agent()
     world.run(0.8)
-    assert active(world) == [] and world.holders() == ["a"], world.log
+    assert active(world) == [], world.log
+    assert world.holders() == ["a"], world.log
     world.run(5)
-    assert len(active(world)) == 1 and world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("later_s", [0.3, 1.0, 2.4])
-def test_a_listener_that_has_listened_is_waited_for_no_longer(later_s: float) -> None:
+def test_wait_for_a_starting_peer_ends_with_its_startup_delay(later_s: float) -> None:
     """Nothing was seen on a quiet network that would make silence a proof: it was waited for."""
     world = World(seed=3, strangers=False)
     world.form()
@@ -48,7 +54,7 @@ def test_a_listener_that_has_listened_is_waited_for_no_longer(later_s: float) ->
     assert active(world) == ["a"], world.log
 
 
-def test_a_listener_with_newer_data_is_waited_for() -> None:
+def test_takeover_waits_for_a_starting_peer_with_newer_data() -> None:
     world = World(seed=1, data=True)
     world.form()
     follower = world.machines["b"].core

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.active import ASKED_APART_S
+from flask_hsmx_cluster.decision.active import REFERENCE_FAULT_DELAY_S
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason
 from flask_hsmx_cluster.decision.passive import GATE_LEASES
-from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S
+from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
 from .world import ALL_PATHS, World, active
 
@@ -19,7 +19,7 @@ REFERENCE = Cause(CauseKind.NO_REFERENCE)
 def world() -> World:
     world = World(seed=4)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
@@ -40,11 +40,13 @@ def test_maintenance_of_the_active_begins_with_a_hand_over_that_the_other_one_co
     assert world.machines["a"].handovers[-1].ok
     world._tell(world.machines["a"], events.MaintenanceSet(True))
     world.run(1)
-    assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.01, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest < 0.01, world.log
 
 
 @pytest.mark.parametrize("why", ["no cable", "maintenance", "away"])
-def test_maintenance_of_the_active_does_not_begin_without_that(world: World, why: str) -> None:
+def test_maintenance_does_not_begin_if_the_handover_fails(world: World, why: str) -> None:
     if why == "no cable":
         world.set_carrier("b", "lan0", False)
     elif why == "maintenance":
@@ -54,7 +56,9 @@ def test_maintenance_of_the_active_does_not_begin_without_that(world: World, why
     world.run(2)
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(1)
-    assert not world.machines["a"].handovers[-1].ok and active(world) == ["a"] and world.none_longest == 0, world.log
+    assert not world.machines["a"].handovers[-1].ok, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
 
 
 def test_a_gateway_in_maintenance_takes_over_only_when_there_is_nobody_else(world: World) -> None:
@@ -74,19 +78,22 @@ def test_a_gateway_that_reaches_no_reference_hands_over_to_one_that_does() -> No
     world = World(seed=4)
     world.references = True
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.lan.answered = {"b"}
-    world.run(REFERENCE_FRESH_S + ASKED_APART_S - 1)
+    world.run(REFERENCE_TIMEOUT_S + REFERENCE_FAULT_DELAY_S - 1)
     assert active(world) == ["a"], "the other one may be about to find out, too"
     world.run(3)
-    assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.02, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest < 0.02, world.log
 
 
-def test_where_neither_reaches_one_nothing_moves(world: World) -> None:
+def test_no_failover_if_neither_gateway_reaches_a_reference(world: World) -> None:
     """The upstream router is down: the fault is not the gateway's."""
     unreached(world, "b", "a")
     world.run(20)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) -> None:
@@ -104,12 +111,14 @@ def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) 
 
 
 @pytest.mark.parametrize("seconds", [0.3, 1.2, 3.0, 30.0])
-def test_a_starved_passive_believes_none_of_its_own_silence(world: World, seconds: float) -> None:
+def test_starved_passive_gateway_does_not_take_over(world: World, seconds: float) -> None:
     world.freeze("b")
     world.run(seconds)
     world.thaw("b")
     world.run(3)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("seconds", [0.4, 1.2, 1.9])
@@ -123,14 +132,16 @@ def test_a_starved_active_keeps_a_lease_that_is_still_valid(world: World, second
     world.run(seconds)
     world.thaw("a")
     world.run(3)
-    assert world.both == 0 and len(active(world)) == 1 and world.serving() == active(world), world.log
+    assert world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.serving() == active(world), world.log
 
 
 # Both active, and healed ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("served", ["a", "b"])
-def test_of_two_that_were_active_the_one_that_served_stays_whatever_its_term(served: str) -> None:
+def test_split_brain_is_won_by_the_gateway_that_served_guests(served: str) -> None:
     world = World(seed=4)
     world.form()
     world.strangers = False
@@ -139,17 +150,18 @@ def test_of_two_that_were_active_the_one_that_served_stays_whatever_its_term(ser
     world.run(8)
     assert active(world) == ["a", "b"], "the stated limit: every wire between them is cut"
     for _ in range(4):
-        world._tell(world.machines[served], events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
+        world._tell(world.machines[served], events.OtherHostSeen("lan0", b"\2\0\0\0\0\7"))
         world.run(0.5)
     world.isolated = False
     world.cut = set()
-    world.forget_figures()
+    world.reset_measurements()
     world.run(0.5)
-    assert active(world) == [served] and world.both < 0.2, world.log
+    assert active(world) == [served], world.log
+    assert world.both < 0.2, world.log
     assert world.serving() == [served]
 
 
-def test_of_two_that_nobody_used_the_later_term_stays() -> None:
+def test_split_brain_without_guests_is_won_by_the_later_term() -> None:
     world = World(seed=4, strangers=False)
     world.form()
     world.isolated = True

@@ -58,7 +58,7 @@ def heal(world: World) -> None:
 
 
 @pytest.mark.parametrize("seed", thorough_after(30, range(100)))
-def test_random_faults(seed: int) -> None:
+def test_random_faults_end_with_one_active_gateway(seed: int) -> None:
     world = World(seed)
     world.form()
     world.loss = world.dice.choice([0.0, 0.0, 0.05])

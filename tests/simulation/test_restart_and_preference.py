@@ -46,7 +46,7 @@ class Restarting(World):
 def formed(seed: int = 1, **arguments: bool) -> Restarting:
     world = Restarting(seed, **arguments)  # type: ignore[arg-type]
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     for machine in world.machines.values():
         machine.notes.clear()
     return world
@@ -54,19 +54,21 @@ def formed(seed: int = 1, **arguments: bool) -> Restarting:
 
 @pytest.mark.parametrize("takes_s", [0.3, 2.5, 4.5])
 @pytest.mark.parametrize("strangers", [True, False])
-def test_a_restart_of_the_active_agent_moves_nothing(takes_s: float, strangers: bool) -> None:
+def test_restart_of_the_active_agent_causes_no_failover(takes_s: float, strangers: bool) -> None:
     world = formed(strangers=strangers)
     term = world.core("a").term
     world.restart("a", takes_s)
     world.run(3)
-    assert active(world) == ["a"] and world.core("a").term == term, world.log
+    assert active(world) == ["a"], world.log
+    assert world.core("a").term == term, world.log
     assert world.none_longest == 0
     assert world.both == 0
-    assert "peer_restarts" in world.kinds("b") and "hold" not in world.kinds("b"), "it waits, and knows for what"
+    assert "peer_restarts" in world.kinds("b"), "it waits, and knows for what"
+    assert "hold" not in world.kinds("b"), "it waits, and knows for what"
 
 
 @pytest.mark.parametrize("later_s", [0.0, 0.1, 0.2, 0.3, 0.4])
-def test_where_the_kernel_refuses_the_long_lease_the_agent_stays(later_s: float) -> None:
+def test_restart_is_aborted_if_the_kernel_rejects_the_extended_lease(later_s: float) -> None:
     """A usual renewal that succeeds just afterwards is not taken for it: the agent would be gone for longer."""
     world = formed()
     world.run(later_s)
@@ -76,12 +78,14 @@ def test_where_the_kernel_refuses_the_long_lease_the_agent_stays(later_s: float)
     world.run(0.05)
     a.refuses = False
     world.run(4)
-    assert a.runtime is not None and active(world) == ["a"] and world.none_longest == 0, world.log
+    assert a.runtime is not None, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
     assert "peer_restarts" not in world.kinds("b")
 
 
 @pytest.mark.parametrize("isolated", [False, True])
-def test_an_agent_that_does_not_come_back_in_time_is_relieved_then_and_not_before(isolated: bool) -> None:
+def test_peer_takes_over_exactly_when_the_restart_times_out(isolated: bool) -> None:
     """Also where the passive cannot see whether the address is still answered."""
     world = formed()
     world.isolated = isolated
@@ -89,29 +93,32 @@ def test_an_agent_that_does_not_come_back_in_time_is_relieved_then_and_not_befor
     assert world.ask_restart("a")
     left = world.now
     world.run(RESTART_S - 0.1)
-    assert active(world) == [] and world.holders() == ["a"], world.log
+    assert active(world) == [], world.log
+    assert world.holders() == ["a"], world.log
     while not active(world) and world.now < left + RESTART_S + 2:
         world.run(0.01)
-    assert active(world) == ["b"] and world.now - left < RESTART_S + 1.45, world.log
+    assert active(world) == ["b"], world.log
+    assert world.now - left < RESTART_S + 1.45, world.log
     assert world.both == 0
     world.isolated = False
     world.start("a", machine_boot=False)
     world.run(5)
-    assert active(world) == ["b"] and world.both == 0, "the late one follows"
+    assert active(world) == ["b"], "the late one follows"
+    assert world.both == 0, "the late one follows"
 
 
 @pytest.mark.parametrize("late_s", [-0.05, -0.01, 0.0, 0.02, 0.1, 0.3, 0.6, 0.8])
 @pytest.mark.parametrize("seed", range(3))
-def test_an_agent_that_comes_back_just_when_its_time_is_over_holds_nothing_beside_the_other(
-    seed: int, late_s: float
-) -> None:
+def test_agent_returning_at_the_restart_timeout_causes_no_split_brain(seed: int, late_s: float) -> None:
     world = formed(seed)
     world.restart("a", RESTART_S + late_s)
     world.run(5)
-    assert len(active(world)) == 1 and world.both == 0 and world.serving() == active(world), world.log
+    assert len(active(world)) == 1, world.log
+    assert world.both == 0, world.log
+    assert world.serving() == active(world), world.log
 
 
-def test_power_off_during_a_restart_is_not_waited_out() -> None:
+def test_power_off_during_a_restart_causes_a_prompt_takeover() -> None:
     world = formed()
     assert world.ask_restart("a")
     world.run(1)
@@ -119,11 +126,12 @@ def test_power_off_during_a_restart_is_not_waited_out() -> None:
     off = world.now
     while not active(world) and world.now < off + 10:
         world.run(0.01)
-    assert active(world) == ["b"] and world.now - off < 3.2, world.log
+    assert active(world) == ["b"], world.log
+    assert world.now - off < 3.2, world.log
 
 
 @pytest.mark.parametrize("fault", ["cables", "lan"])
-def test_one_fault_during_a_restart_is_no_sign_of_death(fault: str) -> None:
+def test_single_fault_during_a_restart_causes_no_takeover(fault: str) -> None:
     """No heartbeat can contradict it, so neither dead cables nor a silent LAN is believed alone."""
     world = formed()
     assert world.ask_restart("a")
@@ -137,7 +145,9 @@ def test_one_fault_during_a_restart_is_no_sign_of_death(fault: str) -> None:
     world.isolated = False
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"] and world.both == 0 and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest == 0, world.log
 
 
 def test_a_restart_is_refused_where_the_other_gateway_does_not_confirm() -> None:
@@ -146,42 +156,45 @@ def test_a_restart_is_refused_where_the_other_gateway_does_not_confirm() -> None
     world.machines["b"].frozen = True
     world._tell(world.machines["a"], events.RestartRequested(RESTART_S))
     world.run(1)
-    assert not world.machines["a"].handovers[-1].ok and active(world) == ["a"], world.log
+    assert not world.machines["a"].handovers[-1].ok, world.log
+    assert active(world) == ["a"], world.log
     world.machines["b"].frozen = False
     world.run(3)
     assert active(world) == ["a"]
-    assert not world.core("b").restart.peer_away()
+    assert not world.core("b").restart.is_peer_restarting()
     assert world.both == 0
     world.power_off("a")
     world.run(0.3)
     assert active(world) == ["b"], "it waits for nothing any more"
 
 
-def test_alone_an_agent_restarts_without_asking() -> None:
+def test_agent_without_a_peer_restarts_without_asking() -> None:
     world = formed()
     world.power_off("b")
     world.run(3)
     world.restart("a", world.timing.lease_s - 0.2)
     world.run(2)
-    assert active(world) == ["a"] and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
 
 
-def test_the_only_gateway_of_its_cluster_has_all_the_time_that_was_asked_for() -> None:
+def test_only_gateway_of_a_cluster_gets_the_full_restart_time() -> None:
     world = Restarting(1)
     world.machines["b"].member = world.machines["a"].member = False
     world.start("a", claim=True)
     world.run(3)
     assert active(world) == ["a"]
     assert not world.core("a").plan.peer
-    world.forget_figures()
+    world.reset_measurements()
     world.restart("a", RESTART_S - 1)
     world.run(3)
-    assert active(world) == ["a"] and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
 
 
 @pytest.mark.parametrize("heard_again_s", [0.5, 3.0, 5.0])
 @pytest.mark.parametrize("silent_s", [0.3, 1.0, 3.0, 4.0])
-def test_nobody_is_made_to_wait_who_has_not_said_so(silent_s: float, heard_again_s: float) -> None:
+def test_unconfirmed_restart_gets_only_an_ordinary_lease(silent_s: float, heard_again_s: float) -> None:
     """The other gateway lives, unheard, and sees the address answer: it may take over after two leases."""
     world = formed()
     world.cut = ALL_PATHS
@@ -191,15 +204,17 @@ def test_nobody_is_made_to_wait_who_has_not_said_so(silent_s: float, heard_again
     world.run(heard_again_s)
     world.cut = set()
     world.run(12)
-    assert active(world) == ["b"] and world.both < world.timing.lease_s + 0.6, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both < world.timing.lease_s + 0.6, world.log
     assert world.machines["a"].lease_until < left + world.timing.lease_s + 1
     world.start("a", machine_boot=False)
     world.run(5)
-    assert len(active(world)) == 1 and world.serving() == active(world), world.log
+    assert len(active(world)) == 1, world.log
+    assert world.serving() == active(world), world.log
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_every_goodbye_is_lost(seed: int) -> None:
+def test_restart_survives_the_loss_of_all_shutdown_notices(seed: int) -> None:
     """Then the offer that was confirmed says how long the address may answer without a heartbeat."""
     world = formed(seed)
 
@@ -213,7 +228,8 @@ def test_every_goodbye_is_lost(seed: int) -> None:
     world.observers.remove(cut)
     world.cut = set()
     world.run(RESTART_S - 1)
-    assert active(world) == [] and world.both == 0, world.log
+    assert active(world) == [], world.log
+    assert world.both == 0, world.log
     world.start("a", machine_boot=False)
     world.run(4)
     assert active(world) == ["a"]
@@ -221,14 +237,16 @@ def test_every_goodbye_is_lost(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_restart_under_loss(seed: int) -> None:
+def test_restart_succeeds_under_packet_loss(seed: int) -> None:
     world = formed(seed)
     world.loss = 0.2
     world.restart("a", 4.0)
     world.run(6)
     world.loss = 0.0
     world.run(3)
-    assert active(world) == ["a"] and world.both == 0 and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest == 0, world.log
 
 
 def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
@@ -238,7 +256,9 @@ def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
     assert active(world) == []
     world.kill("a")
     world.run(2.5)
-    assert active(world) == [] and world.holders() == ["a"] and world.core("b").phase is Phase.HOLDING, world.log
+    assert active(world) == [], world.log
+    assert world.holders() == ["a"], world.log
+    assert world.core("b").phase is Phase.HOLDING, world.log
     world.start("a", machine_boot=False)
     world.run(3)
     assert active(world) == ["a"]
@@ -246,39 +266,41 @@ def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
     assert world.both == 0
 
 
-def test_a_killed_agent_after_a_restart_is_relieved_within_an_ordinary_lease() -> None:
+def test_agent_killed_after_a_restart_is_replaced_within_an_ordinary_lease() -> None:
     world = formed()
     world.restart("a", 3.0)
     world.run(3)
     world.kill("a")
     world.run(world.timing.lease_s + 0.8)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize(("silent", "broken"), [(False, False), (True, False), (False, True)])
-def test_the_right_to_write_is_kept_first_and_a_database_that_does_not_answer_is_not_waited_for(
-    silent: bool, broken: bool
-) -> None:
+def test_restart_extends_the_write_lease_first_with_a_timeout(silent: bool, broken: bool) -> None:
     world = formed(data=True)
     world.machines["a"].database.silent = silent
     world.machines["a"].database.broken = broken
     before = world.now
-    assert world.ask_restart("a") and world.now - before < 0.5, world.log
+    assert world.ask_restart("a"), world.log
+    assert world.now - before < 0.5, world.log
     assert world.machines["a"].database.log[-1] == "KeepData", "no renewal shortens it again"
     assert ("data_not_kept" in world.kinds("a")) == (silent or broken)
 
 
-def test_a_passive_agent_that_restarts_says_so() -> None:
+def test_passive_agent_announces_its_restart() -> None:
     world = formed()
     world.restart("b", 2.0)
     world.run(3)
-    assert active(world) == ["a"] and world.both == 0 and world.none_longest == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest == 0, world.log
     assert "peer_restarts" in world.kinds("a")
     assert "peer_stopped" not in world.kinds("a")
 
 
 @pytest.mark.parametrize("follows", [True, False])
-def test_writes_go_on_waiting_for_a_database_whose_agent_alone_restarts(follows: bool) -> None:
+def test_commits_stay_synchronous_while_the_peers_agent_restarts(follows: bool) -> None:
     """Its PostgreSQL confirms as before; if it does not, nobody waits for longer than usual."""
     world = formed(data=True)
     for _ in range(5):
@@ -300,7 +322,7 @@ def test_writes_go_on_waiting_for_a_database_whose_agent_alone_restarts(follows:
     assert world.both == 0
 
 
-def test_an_old_answer_does_not_stand_for_another_question() -> None:
+def test_reply_to_a_restart_offer_does_not_confirm_a_handover() -> None:
     """A gateway that was ready to wait for a restart was not asked whether it takes over."""
     world = formed()
     core = world.core("a")
@@ -308,30 +330,34 @@ def test_an_old_answer_does_not_stand_for_another_question() -> None:
     core.active.end_handover(False, "a test")
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
-    assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.02, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest < 0.02, world.log
 
 
 # Terms that run out ---------------------------------------------------------------------------------------------
 
 
-def test_a_gateway_without_a_term_number_stays_passive_and_says_so() -> None:
+def test_gateway_with_an_exhausted_term_counter_stays_passive_and_reports_it() -> None:
     world = formed()
-    world.core("b").terms.watch(Term(MAX_TERM, "b"))
+    world.core("b").terms.observe(Term(MAX_TERM, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"]
     assert not world.machines["a"].handovers[-1].ok
     world.power_off("a")
     world.run(10)
-    assert active(world) == [] and world.kinds("b").count("terms_used_up") == 1, world.log
+    assert active(world) == [], world.log
+    assert world.kinds("b").count("terms_used_up") == 1, world.log
     world.power_on("a")
     world.run(8)
-    assert active(world) == ["a"] and world.both == 0, "the other one has numbers left"
+    assert active(world) == ["a"], "the other one has numbers left"
+    assert world.both == 0, "the other one has numbers left"
 
 
-def test_the_last_number_is_used_and_nothing_wraps() -> None:
+def test_last_term_is_used_and_the_counter_does_not_wrap() -> None:
     world = formed()
-    world.core("b").terms.watch(Term(MAX_TERM - 1, "b"))
+    world.core("b").terms.observe(Term(MAX_TERM - 1, "b"))
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"]
@@ -350,25 +376,28 @@ def holding() -> Restarting:
     world = formed()
     world.cut = ALL_PATHS
     world.run(1)
-    assert world.core("b").phase is Phase.HOLDING and active(world) == ["a"], world.log
+    assert world.core("b").phase is Phase.HOLDING, world.log
+    assert active(world) == ["a"], world.log
     return world
 
 
-def test_an_operator_ends_a_hold_and_it_is_recorded_who_did() -> None:
+def test_forced_takeover_ends_a_hold_and_records_the_operator() -> None:
     world = holding()
     world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
     world.run(3)
-    assert world.machines["b"].handovers[-1].ok and active(world) == ["a", "b"], "what the operator was told"
+    assert world.machines["b"].handovers[-1].ok, "what the operator was told"
+    assert active(world) == ["a", "b"], "what the operator was told"
     assert "double" in world.kinds("a"), "and is shown"
     note = next(note for note in world.machines["b"].notes if note.kind == "active")
     assert "Ada forced a takeover" in note.text
     assert "the virtual IP answered on lan0" in note.evidence
     world.cut = set()
     world.run(1)
-    assert len(active(world)) == 1 and world.serving() == active(world), "healed: one stays"
+    assert len(active(world)) == 1, "healed: one stays"
+    assert world.serving() == active(world), "healed: one stays"
 
 
-def test_an_operator_ends_nothing_where_nothing_waits() -> None:
+def test_forced_takeover_is_refused_unless_the_gateway_is_waiting() -> None:
     world = formed()
     for name in "ab":
         world._tell(world.machines[name], events.TakeOverRequested("Ada"))
@@ -381,7 +410,7 @@ def test_an_operator_ends_nothing_where_nothing_waits() -> None:
     assert "identity" in world.machines["b"].handovers[-1].text
 
 
-def test_a_gateway_that_waits_says_so_once_and_an_operator_ends_it_whenever() -> None:
+def test_wait_is_logged_once_and_can_be_ended_by_an_operator() -> None:
     """It asks again each second, and waits while it asks."""
     world = formed()
     world._tell(world.machines["b"], events.MaintenanceSet(True))
@@ -391,14 +420,16 @@ def test_a_gateway_that_waits_says_so_once_and_an_operator_ends_it_whenever() ->
     for _ in range(4000):
         world.run(0.001)
         phases.add(world.core("b").phase)
-    assert phases == {Phase.WAITING} and world.kinds("b").count("wait") == 1, world.log
+    assert phases == {Phase.WAITING}, world.log
+    assert world.kinds("b").count("wait") == 1, world.log
     while world.core("b").passive.probing is None:
         world.run(0.001)
     world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
-    assert world.machines["b"].handovers[-1].ok and active(world) == ["b"], world.log
+    assert world.machines["b"].handovers[-1].ok, world.log
+    assert active(world) == ["b"], world.log
 
 
-def test_a_second_wait_is_told_too() -> None:
+def test_second_wait_is_logged_too() -> None:
     world = formed()
     world._tell(world.machines["b"], events.MaintenanceSet(True))
     for _ in range(2):
@@ -418,7 +449,7 @@ def preferring(data: bool = False) -> Restarting:
     world.preferred = "a"
     world.form()
     fail(world, 1)
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
@@ -444,13 +475,14 @@ def returned_after(world: Restarting, most_s: float) -> float | None:
 def test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay() -> None:
     world = preferring()
     took = returned_after(world, 20)
-    assert took is not None and DELAY_S + 3 < took < DELAY_S + 4.5, "boot hold, and the delay"
+    assert took is not None, "boot hold, and the delay"
+    assert DELAY_S + 3 < took < DELAY_S + 4.5, "boot hold, and the delay"
     assert world.both == 0
     assert world.none_longest < 0.02
     assert world.core("b").preference.left_s() is None
 
 
-def test_without_a_preferred_gateway_nothing_returns() -> None:
+def test_no_failback_without_a_preferred_gateway() -> None:
     world = preferring()
     world.preferred = ""
     core = world.core("b")
@@ -458,7 +490,7 @@ def test_without_a_preferred_gateway_nothing_returns() -> None:
     assert returned_after(world, 20) is None
 
 
-def test_the_delay_doubles_while_returns_do_not_last() -> None:
+def test_failback_delay_doubles_after_each_short_lived_failback() -> None:
     """A gateway that reboots again and again must not take the role along each time (``reboots``)."""
     world = preferring()
     waits = []
@@ -470,39 +502,42 @@ def test_the_delay_doubles_while_returns_do_not_last() -> None:
     first, second, third = (wait or 0.0 for wait in waits)
     assert second - first == pytest.approx(DELAY_S, abs=0.5)
     assert third - second == pytest.approx(2 * DELAY_S, abs=0.5)
-    world.core("b").preference.changed()
+    world.core("b").preference.on_setting_changed()
     assert world.core("b").preference.delay_s() == DELAY_S, "whoever changes the setting has looked"
 
 
-def test_the_time_restarts_with_each_doubt() -> None:
+def test_failback_timer_restarts_after_each_fault() -> None:
     world = preferring()
     world.run(3 + DELAY_S - 1)
     assert world.core("b").preference.left_s()
     world.set_carrier("a", "lan0", False)
     world.run(0.5)
     assert world.core("b").preference.left_s() is None
-    assert "not healthy" in world.core("b").preference.why_not()
+    assert "not healthy" in world.core("b").preference.blocking_reason()
     world.set_carrier("a", "lan0", True)
     took = returned_after(world, 20)
-    assert took is not None and took > DELAY_S + 4, "healthy again only after a while, and the delay"
+    assert took is not None, "healthy again only after a while, and the delay"
+    assert took > DELAY_S + 4, "healthy again only after a while, and the delay"
 
 
-def test_never_before_it_has_every_write() -> None:
+def test_no_failback_before_the_peer_has_every_write() -> None:
     world = preferring(data=True)
     for _ in range(100):
         world.follow("b", False)
         world.run(0.2)
     assert active(world) == ["b"]
-    assert "all writes" in world.core("b").preference.why_not()
+    assert "all writes" in world.core("b").preference.blocking_reason()
     began = world.now
     while active(world) != ["a"] and world.now < began + 20:
         world.follow("b", True)
         world.run(0.2)
-    assert active(world) == ["a"] and world.now - began > DELAY_S and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.now - began > DELAY_S, world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("name", ["a", "b"])
-def test_never_during_maintenance(name: str) -> None:
+def test_no_failback_during_maintenance(name: str) -> None:
     world = preferring()
     world._tell(world.machines[name], events.MaintenanceSet(True))
     assert returned_after(world, 15) is None
@@ -512,27 +547,28 @@ def test_never_during_maintenance(name: str) -> None:
     assert took >= DELAY_S
 
 
-def test_never_while_something_else_speaks_against_it() -> None:
+def test_no_failback_while_it_is_blocked() -> None:
     world = preferring()
-    world._tell(world.machines["b"], events.ReturnBlocked("a renewal is under way"))
+    world._tell(world.machines["b"], events.FailbackBlocked("a renewal is under way"))
     assert returned_after(world, 15) is None
-    assert world.core("b").preference.why_not() == "a renewal is under way"
-    world._tell(world.machines["b"], events.ReturnBlocked(""))
+    assert world.core("b").preference.blocking_reason() == "a renewal is under way"
+    world._tell(world.machines["b"], events.FailbackBlocked(""))
     assert returned_after(world, 15) is not None
 
 
-def test_an_operator_who_asked_for_the_other_gateway_keeps_it() -> None:
+def test_manual_failover_suspends_failback() -> None:
     world = preferring()
     assert returned_after(world, 20)
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     assert returned_after(world, 20) is None or active(world) == ["b"]
-    assert active(world) == ["b"] and "operator" in world.core("b").preference.why_not(), world.log
+    assert active(world) == ["b"], world.log
+    assert "operator" in world.core("b").preference.blocking_reason(), world.log
     world.restart("b", 1.0)
     world.run(1)
     assert active(world) == ["b"]
 
 
-def test_a_real_failure_ends_what_the_operator_asked_for() -> None:
+def test_real_failure_ends_the_suspension_of_failback() -> None:
     world = preferring()
     assert returned_after(world, 20)
     world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
@@ -550,11 +586,12 @@ def test_a_real_failure_ends_what_the_operator_asked_for() -> None:
     assert returned_after(world, 40) is not None
 
 
-def test_a_preferred_gateway_that_cannot_take_over_is_asked_less_and_less_often() -> None:
+def test_refused_failback_is_retried_with_backoff() -> None:
     world = preferring()
     world.machines["a"].refuses = True
     world.run(60)
     tries = [note for note in world.machines["b"].notes if "Became passive: the preferred" in note.text]
-    assert 1 <= len(tries) <= 3 and active(world) == ["b"], world.log
+    assert 1 <= len(tries) <= 3, world.log
+    assert active(world) == ["b"], world.log
     assert world.core("b").preference.delay_s() >= 4 * DELAY_S
     assert world.both == 0

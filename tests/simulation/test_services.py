@@ -6,7 +6,7 @@ import pytest
 
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
-from flask_hsmx_cluster.decision.takeover import MAX_SERVICES_S
+from flask_hsmx_cluster.decision.takeover import SERVICES_TIMEOUT_S
 
 from .services import SILENT_LEASES
 from .test_random_faults import MAX_BOTH_S, break_something, heal
@@ -16,7 +16,7 @@ from .world import World, active
 def formed(data: bool = False) -> World:
     world = World(seed=5, data=data, services=True)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     for machine in world.machines.values():
         machine.notes.clear()
         machine.followers.log.clear()
@@ -32,7 +32,7 @@ def kinds(world: World, name: str) -> list[str]:
 
 
 @pytest.mark.parametrize("data", [False, True])
-def test_the_addresses_wait_for_what_comes_before_them(data: bool) -> None:
+def test_addresses_wait_for_services_to_be_prepared(data: bool) -> None:
     world = formed(data)
     world.machines["b"].followers.delay_s = 0.2
     world.power_off("a")
@@ -47,7 +47,7 @@ def test_the_addresses_wait_for_what_comes_before_them(data: bool) -> None:
     assert world.holders() == ["b"]
 
 
-def test_nothing_is_waited_for_where_nothing_follows_the_role() -> None:
+def test_takeover_does_not_wait_without_services() -> None:
     world = World(seed=5)
     world.form()
     world.power_off("a")
@@ -62,17 +62,17 @@ def test_a_hook_that_hangs_delays_a_take_over_for_its_limit_and_no_longer(data: 
     world = formed(data)
     world.machines["b"].followers.hang = True
     world.power_off("a")
-    world.run(MAX_SERVICES_S + 0.3)
+    world.run(SERVICES_TIMEOUT_S + 0.3)
     assert world.holders() == ["b"]
     assert "services_late" in kinds(world, "b")
-    assert world.none_longest < MAX_SERVICES_S + 0.2
+    assert world.none_longest < SERVICES_TIMEOUT_S + 0.2
     world.run(10)
     assert world.holders() == ["b"]
     assert active(world) == ["b"]
 
 
 @pytest.mark.parametrize("data", [False, True])
-def test_a_hand_over_ends_what_runs_on_one_gateway_only_while_it_still_serves(data: bool) -> None:
+def test_handover_stops_active_only_services_before_releasing_addresses(data: bool) -> None:
     world = formed(data)
     world.machines["a"].followers.delay_s = 0.3
     request(world)
@@ -90,18 +90,19 @@ def test_a_hand_over_ends_what_runs_on_one_gateway_only_while_it_still_serves(da
 
 
 @pytest.mark.parametrize("who", ["a", "b", "ab"])
-def test_a_hand_over_succeeds_although_something_hangs(who: str) -> None:
+def test_handover_succeeds_although_a_hook_hangs(who: str) -> None:
     world = formed()
     for name in who:
         world.machines[name].followers.hang = True
     request(world)
-    world.run(2 * MAX_SERVICES_S + 0.5)
-    assert world.holders() == ["b"] and world.machines["a"].handovers[-1].ok, world.log
+    world.run(2 * SERVICES_TIMEOUT_S + 0.5)
+    assert world.holders() == ["b"], world.log
+    assert world.machines["a"].handovers[-1].ok, world.log
     assert world.both == 0
-    assert world.none_longest < MAX_SERVICES_S + 0.1
+    assert world.none_longest < SERVICES_TIMEOUT_S + 0.1
 
 
-def test_a_hand_over_that_fails_has_them_go_on() -> None:
+def test_failed_handover_resumes_the_services() -> None:
     world = formed()
     world.machines["a"].followers.hang = True
     request(world)
@@ -118,7 +119,7 @@ def test_a_hand_over_that_fails_has_them_go_on() -> None:
     assert world.holders() == ["b"]
 
 
-def test_the_role_is_not_passed_on_before_the_addresses_are_there() -> None:
+def test_handover_is_refused_until_the_addresses_are_claimed() -> None:
     """A hand-over that failed meanwhile once left them waiting for ever."""
     world = formed()
     b = world.machines["b"]
@@ -141,7 +142,7 @@ def test_the_role_is_not_passed_on_before_the_addresses_are_there() -> None:
     assert world.services_twice == 0
 
 
-def test_an_agent_that_is_restarted_within_its_lease_waits_for_nothing() -> None:
+def test_agent_restarted_within_its_lease_does_not_wait_for_services() -> None:
     world = formed()
     world.machines["a"].followers.hang = True
     world.kill("a")
@@ -154,7 +155,7 @@ def test_an_agent_that_is_restarted_within_its_lease_waits_for_nothing() -> None
 
 
 @pytest.mark.parametrize(("how", "released"), [("request", True), ("power_off", False), ("kill", True)])
-def test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended(how: str, released: bool) -> None:
+def test_claim_reports_whether_the_peers_services_have_stopped(how: str, released: bool) -> None:
     """After a power-off nothing is sure before the bound; a killed agent's addresses are held for a whole lease."""
     world = formed()
     world.released.clear()
@@ -165,7 +166,7 @@ def test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended(how: s
     assert not world.machines["a"].followers.on
 
 
-def test_an_answer_of_an_earlier_term_is_none() -> None:
+def test_services_reply_of_an_earlier_term_is_ignored() -> None:
     world = formed()
     world.machines["b"].followers.hang = True
     world.power_off("a")
@@ -178,7 +179,7 @@ def test_an_answer_of_an_earlier_term_is_none() -> None:
     assert core.role is Role.ACTIVE
 
 
-def test_a_check_of_the_hosts_moves_the_role_and_its_name_is_said() -> None:
+def test_failed_host_check_causes_a_failover_and_is_named() -> None:
     world = formed()
     card = Cause(CauseKind.SERVICE, 0)
     world._tell(world.machines["a"], events.HealthReport(card, True))
@@ -187,7 +188,7 @@ def test_a_check_of_the_hosts_moves_the_role_and_its_name_is_said() -> None:
     assert any("failed check card" in line for line in world.log)
 
 
-def test_a_check_that_fails_on_both_gateways_moves_nothing() -> None:
+def test_check_that_fails_on_both_gateways_causes_no_failover() -> None:
     world = formed()
     card = Cause(CauseKind.SERVICE, 0)
     for name in ("b", "a"):
@@ -199,10 +200,10 @@ def test_a_check_that_fails_on_both_gateways_moves_nothing() -> None:
 
 
 @pytest.mark.parametrize("seed", range(24))
-def test_random_faults_with_hooks_that_hang(seed: int) -> None:
+def test_random_faults_with_hanging_hooks_end_with_one_active_gateway(seed: int) -> None:
     world = World(seed=seed, data=seed % 2 == 1, services=True)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     for _ in range(12):
         break_something(world)
         for machine in world.machines.values():
@@ -215,4 +216,5 @@ def test_random_faults_with_hooks_that_hang(seed: int) -> None:
     for machine in world.machines.values():
         machine.followers.hang = True
     world.run(25)
-    assert len(world.serving()) == 1 and len(active(world)) == 1, world.log
+    assert len(world.serving()) == 1, world.log
+    assert len(active(world)) == 1, world.log

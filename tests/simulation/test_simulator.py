@@ -29,7 +29,7 @@ MINUTES = 10.0
 
 
 @pytest.mark.parametrize("seed", thorough_after(2, SEEDS))
-def test_nothing_breaks(seed: int) -> None:
+def test_random_run_violates_no_invariant(seed: int) -> None:
     case = Case.of_seed(seed, MINUTES, 100).drawn()
     assert case.faults is not None
     assert len(case.faults) >= MINUTES
@@ -41,26 +41,26 @@ def test_nothing_breaks(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", thorough_after(1, range(1001, 1004)))
 @pytest.mark.parametrize("heartbeat_ms", [200, 500, 1000])
-def test_nothing_breaks_with_slower_heartbeats(heartbeat_ms: int, seed: int) -> None:
+def test_random_run_with_slower_heartbeats_violates_no_invariant(heartbeat_ms: int, seed: int) -> None:
     outcome = run(Case.of_seed(seed, MINUTES, heartbeat_ms))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
 @pytest.mark.parametrize("seed", thorough_after(1, range(1, 4)))
 @pytest.mark.parametrize("arbiter", ["asked", "required"])
-def test_nothing_breaks_with_an_arbiter(arbiter: str, seed: int) -> None:
+def test_random_run_with_an_arbiter_violates_no_invariant(arbiter: str, seed: int) -> None:
     outcome = run(Case.of_seed(seed, MINUTES, 0, arbiter))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
-def test_a_lossy_network_moves_nothing() -> None:
+def test_lossy_network_causes_no_failover() -> None:
     outcome = run(lossy(1, MINUTES))
     assert outcome.terms == 1
     assert not outcome.violations
 
 
 @pytest.mark.parametrize("path", CORPUS, ids=lambda path: path.stem)
-def test_what_once_broke_holds(path: Path) -> None:
+def test_regression_corpus_violates_no_invariant(path: Path) -> None:
     outcome = run(Case.read(path))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
@@ -79,7 +79,7 @@ def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
 def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
     case = Case.of_seed(seed, 3.0, 100).drawn()
     assert case.faults is not None
-    steps = tuple(Fault(one.at + 0.01, "wall_step", one.who, how=3600.0) for one in case.faults)
+    steps = tuple(Fault(fault.at + 0.01, "wall_step", fault.who, how=3600.0) for fault in case.faults)
     stepped = Case(seed, 3.0, 100, case.data, case.services, faults=(*case.faults, *steps))
     digests = {run(stepped, wall_factor).digest for wall_factor in (0.0, 1.0, -7.5)}
     assert len(digests) == 1
@@ -94,9 +94,9 @@ def kept_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("kept_addresses")
 def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) -> None:
     case = next(case for case in (Case.of_seed(seed, 3.0, 100) for seed in range(1, 30)) if run(case).violations)
-    found = shrink(case)
-    assert found is not None
-    small, name = found
+    shrunk = shrink(case)
+    assert shrunk is not None
+    small, name = shrunk
     assert name in ("two_holders", "two_after_parting")
     assert small.faults is not None
     assert len(small.faults) == 1
@@ -105,17 +105,17 @@ def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) ->
     assert command_line.main(["replay", str(tmp_path / "small.json")]) == 1
 
 
-def test_the_command_line_says_what_came_of_a_seed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_line_prints_the_outcome_of_a_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert command_line.main(["run", "--seed", "1", "--minutes", "1", "--json"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert found["seed"] == 1
-    assert found["violations"] == []
-    assert found["seconds"] >= 60
+    output = json.loads(capsys.readouterr().out)
+    assert output["seed"] == 1
+    assert output["violations"] == []
+    assert output["seconds"] >= 60
     assert command_line.main(["run", "--seed", "1", "--minutes", "1"]) == 0
     assert "0 violations" in capsys.readouterr().out
 
 
-def test_hours_go_on_where_they_were_interrupted(tmp_path: Path) -> None:
+def test_long_run_resumes_after_an_interruption(tmp_path: Path) -> None:
     state = tmp_path / "state.jsonl"
     first = run_seeds(60, 1.0, 1000, state, 1)
     state.write_text(state.read_text() + '{"seed": 7, "sec')  # cut short
@@ -127,7 +127,7 @@ def test_hours_go_on_where_they_were_interrupted(tmp_path: Path) -> None:
     assert summary(rows)["faults"] == sum(sum(row["faults"].values()) for row in rows)
 
 
-def test_hours_of_another_source_do_not_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_run_results_of_other_source_code_are_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """They are those of the files that a run imports, shipped ones and the simulator's."""
     run_seeds(60, 1.0, 1000, state := tmp_path / "state.jsonl", 1)
     assert len(kept(state)) == 1
@@ -141,7 +141,7 @@ def test_hours_of_another_source_do_not_count(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("arbiter", ["none", "either"])
-def test_the_line_about_a_seed_that_failed_runs_what_was_run(
+def test_printed_command_reproduces_the_failed_seed(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str], arbiter: str
 ) -> None:
     """Heartbeats of 0 are drawn by the seed; both benches print the row's own, and its minutes."""
@@ -162,15 +162,15 @@ def test_the_line_about_a_seed_that_failed_runs_what_was_run(
     assert f"--minutes 0.25 --heartbeat-ms {row['heartbeat_ms']}" in printed
 
 
-def test_every_kind_of_fault_is_drawn_and_every_invariant_has_a_name_of_its_own() -> None:
+def test_every_fault_kind_is_drawn_and_invariant_names_are_unique() -> None:
     for arbiter, missing in (("none", NEEDS_ARBITER), ("either", set())):
         cases = [Case.of_seed(seed, MINUTES, 100, arbiter).drawn() for seed in SEEDS]
         assert {fault.kind for case in cases for fault in case.faults or ()} == KINDS.keys() - missing
     assert len(set(NAMES)) == len(INVARIANTS)
-    assert all(one.promise and one.bound for one in INVARIANTS)
+    assert all(invariant.promise and invariant.bound for invariant in INVARIANTS)
 
 
-def test_a_bad_wire_is_one_of_them_and_one_direction_or_all_as_in_older_files() -> None:
+def test_wire_fault_affects_one_wire_and_direction_or_all() -> None:
     world = World()
     for which, count in (("", 8), ("all", 8), ("cables", 4), ("sync", 2), ("sync one way", 1)):
         fault = Fault(0, "loss", "b", how=0.2, which=which)
@@ -187,10 +187,10 @@ def test_a_bad_wire_is_one_of_them_and_one_direction_or_all_as_in_older_files() 
         if fault.kind in ("loss", "jitter", "late", "duplicates", "reordering", "corruption")
     ]
     assert 0.3 < struck.count("") / len(struck) < 0.7
-    assert any(one.endswith(" one way") for one in struck)
+    assert any(fault.endswith(" one way") for fault in struck)
 
 
-def test_a_fifth_of_all_datagrams_is_lost_where_that_is_said() -> None:
+def test_loss_setting_drops_a_fifth_of_the_datagrams() -> None:
     world = World(seed=1)
     world.form()
     KINDS["loss"].begin(world, lossy(1, 1.0).drawn().faults[0])  # type: ignore[index]
@@ -204,4 +204,4 @@ def test_a_fifth_of_all_datagrams_is_lost_where_that_is_said() -> None:
 
 def test_faults_that_overlap_are_one_episode() -> None:
     faults = [Fault(1, "kill", lasts=5), Fault(4, "freeze"), Fault(40, "kill")]
-    assert [len(one) for one in episodes(faults, 20)] == [2, 1]
+    assert [len(fault) for fault in episodes(faults, 20)] == [2, 1]

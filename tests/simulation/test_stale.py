@@ -35,7 +35,7 @@ def b_alone(world: World) -> None:
     world.start("b")
 
 
-def test_the_one_that_followed_waits_and_then_serves_with_a_word_about_it() -> None:
+def test_former_follower_waits_then_serves_with_a_warning() -> None:
     world = formed()
     b_alone(world)
     world.run(HOLD_S + WAIT_S - 0.5)
@@ -49,7 +49,7 @@ def test_the_one_that_followed_waits_and_then_serves_with_a_word_about_it() -> N
     assert kinds(world, "b").count("data_stale") == 1
 
 
-def test_it_does_not_wait_once_the_other_one_is_there() -> None:
+def test_stale_data_wait_ends_when_the_peer_is_heard() -> None:
     world = formed()
     b_alone(world)
     world.run(5)
@@ -61,7 +61,7 @@ def test_it_does_not_wait_once_the_other_one_is_there() -> None:
     assert "data_stale" not in kinds(world, "a") + kinds(world, "b")
 
 
-def test_for_ever_means_for_ever_and_a_changed_setting_ends_it() -> None:
+def test_unlimited_stale_data_wait_ends_with_a_settings_change() -> None:
     world = formed(NEVER)
     b_alone(world)
     world.run(300)
@@ -74,7 +74,7 @@ def test_for_ever_means_for_ever_and_a_changed_setting_ends_it() -> None:
     assert active(world) == ["b"]
 
 
-def test_the_one_that_wrote_last_does_not_wait() -> None:
+def test_last_writer_does_not_wait() -> None:
     world = formed()
     world.power_off("b")
     follow(world, 2)
@@ -86,7 +86,7 @@ def test_the_one_that_wrote_last_does_not_wait() -> None:
     assert "data_stale" not in kinds(world, "a")
 
 
-def test_after_a_common_power_failure_the_one_that_wrote_last_goes_first_though_it_would_lose_the_tie() -> None:
+def test_last_writer_wins_after_a_common_power_failure() -> None:
     world = formed()
     world.power_off("b")
     follow(world, 2)
@@ -102,14 +102,14 @@ def test_after_a_common_power_failure_the_one_that_wrote_last_goes_first_though_
     assert active(world) == ["a"], world.log
 
 
-def test_a_take_over_from_a_living_cluster_waits_for_nothing() -> None:
+def test_takeover_in_a_running_cluster_has_no_stale_data_wait() -> None:
     world = formed()
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
 
 
-def test_who_took_over_is_the_one_that_wrote_last() -> None:
+def test_gateway_that_took_over_counts_as_the_last_writer() -> None:
     world = formed()
     world.power_off("a")
     world.run(2)

@@ -8,16 +8,18 @@ from flask_hsmx_cluster.decision.model import HandoverReason
 from .world import World, active
 
 
-def test_a_machine_that_stood_still_once_is_given_more_time(world: World) -> None:
-    """Rule 11: a hypervisor's pause stops every clock and the kernel; the dead time is widened to what was seen."""
+def test_stall_extends_the_dead_time(world: World) -> None:
+    """Hard case ``stalls``: a hypervisor's pause stops every clock and the kernel. The dead time grows to cover it."""
     world.pause("a", 0.1)
     world.run(2)
     assert active(world) == ["a"], "shorter than the usual dead time"
     world.pause("a", 0.3)
     world.run(3)
-    assert world.both < 0.02 and len(active(world)) == 1, world.log
+    assert world.both < 0.02, world.log
+    assert len(active(world)) == 1, world.log
     core = world.machines["b"].core
-    assert core is not None and 0.25 < core.stalls.longest_s < 0.5, world.log
+    assert core is not None, world.log
+    assert 0.25 < core.stalls.longest_s < 0.5, world.log
     if active(world) == ["b"]:
         world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(2)
@@ -26,21 +28,23 @@ def test_a_machine_that_stood_still_once_is_given_more_time(world: World) -> Non
     assert active(world) == ["a"], world.log
 
 
-def test_the_second_stall_moves_nothing(world: World) -> None:
+def test_second_stall_causes_no_failover(world: World) -> None:
     core = world.machines["b"].core
     assert core is not None
     core.stalls.longest_s = 0.4
     core.stalls.at = world.now
     world.pause("a", 0.4)
     world.run(2)
-    assert active(world) == ["a"] and world.both == 0, world.log
-    world.forget_figures()
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
+    world.reset_measurements()
     world.power_off("a", switched=True)
     world.run(1)
-    assert active(world) == ["b"] and world.none_longest < 0.75, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.75, world.log
 
 
-def test_a_gateway_that_was_patient_has_not_stood_still_itself(world: World) -> None:
+def test_extended_dead_time_is_not_mistaken_for_an_own_stall(world: World) -> None:
     """Its usual questions were due meanwhile, and are again when its burst has shown nothing."""
     core = world.machines["b"].core
     assert core is not None
@@ -54,7 +58,7 @@ def test_a_gateway_that_was_patient_has_not_stood_still_itself(world: World) -> 
     assert "late" not in [note.kind for note in world.machines["b"].notes], world.log
 
 
-def test_answers_that_are_read_late_count_for_nothing(world: World) -> None:
+def test_probe_round_evaluated_late_is_repeated(world: World) -> None:
     """This port was deaf while it asked, and its agent stood still until it heard again: the other one may answer."""
     core = world.machines["b"].core
     assert core is not None
@@ -72,7 +76,7 @@ def test_answers_that_are_read_late_count_for_nothing(world: World) -> None:
     assert world.holders() == ["b"], world.log
 
 
-def test_who_may_have_other_addresses_by_now_has_a_lease_to_say_so(world: World) -> None:
+def test_dead_time_is_a_lease_while_the_peer_may_have_other_addresses(world: World) -> None:
     """Its settings changed, and its agent stood still before it could tell."""
     a = world.machines["a"]
     b = world.machines["b"]
@@ -87,7 +91,7 @@ def test_who_may_have_other_addresses_by_now_has_a_lease_to_say_so(world: World)
     a.frozen = False
 
 
-def test_settings_that_were_expected_and_came_slow_no_fail_over(world: World) -> None:
+def test_dead_time_is_normal_once_expected_settings_arrive(world: World) -> None:
     world.machines["b"].tell(events.SettingsExpected())
     world.change("a", 1, "10.0.0.101")
     world.change("b", 1, "10.0.0.101")
@@ -97,8 +101,8 @@ def test_settings_that_were_expected_and_came_slow_no_fail_over(world: World) ->
     assert active(world) == ["b"], world.log
 
 
-def test_a_machine_that_stood_still_hears_before_it_acts(world: World) -> None:
-    """Rule 11: what the other gateway has said meanwhile must not be overlooked by a renewal that is due."""
+def test_stalled_machine_reads_messages_before_running_timers(world: World) -> None:
+    """Hard case ``stalls``: a due renewal must not overlook the messages that arrived during the stall."""
     effects: list[tuple[str, str]] = []
     world.observers.append(lambda machine, effect: effects.append((machine.name, type(effect).__name__)))
     world.machines["a"].pause()
@@ -108,4 +112,5 @@ def test_a_machine_that_stood_still_hears_before_it_acts(world: World) -> None:
     world.machines["a"].resume(0.0)
     world.run(0.3)
     mine = [name for who, name in effects if who == "a"]
-    assert "Release" in mine and "Renew" not in mine[: mine.index("Release")], mine
+    assert "Release" in mine, mine
+    assert "Renew" not in mine[: mine.index("Release")], mine

@@ -16,29 +16,30 @@ def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: Worl
     store.full = True
     core = world.machines["a"].core
     assert core is not None
-    core.terms.watch(Term(100_000, "a"))
+    core.terms.observe(Term(100_000, "a"))
     world.fail_over("b")
     world.run(3)
-    assert active(world) == ["a"] and store.reserved < 100_000, world.log
+    assert active(world) == ["a"], world.log
+    assert store.reserved < 100_000, world.log
     store.full = False
     world.run(10)
     assert store.reserved > 100_000, world.log
 
 
-def test_terms_that_are_on_disk_only_after_the_settings_changed_count_too(world: World) -> None:
+def test_term_reservation_counts_after_a_settings_change(world: World) -> None:
     """The session that asked for them is gone by then."""
     machine = world.machines["b"]
     machine.writer.store.full = True
     assert machine.core is not None
-    machine.core.terms.watch(Term(50, "b" * 32))
+    machine.core.terms.observe(Term(50, "b" * 32))
     world.run(1)
     world.replan("b")
     machine.writer.store.full = False
     world.run(10)
-    assert machine.core.terms.on_disk(Term(55, "b" * 32)), world.log
+    assert machine.core.terms.is_reserved(Term(55, "b" * 32)), world.log
 
 
-def test_an_agent_goes_on_with_its_last_term_whatever_the_disk(world: World) -> None:
+def test_restarted_agent_resumes_its_last_term_on_a_full_disk(world: World) -> None:
     """Nothing of it waits for a full disk, where an earlier term of the same boot would be found."""
     machine = world.machines["b"]
     world.fail_over("a")
@@ -54,10 +55,12 @@ def test_an_agent_goes_on_with_its_last_term_whatever_the_disk(world: World) -> 
     world.run(0.3)
     machine.start_agent()
     world.run(2)
-    assert active(world) == ["b"] and machine.core.term == last and world.none_longest < 0.1, world.log
+    assert active(world) == ["b"], world.log
+    assert machine.core.term == last, world.log
+    assert world.none_longest < 0.1, world.log
 
 
-def test_an_agent_that_dies_at_once_after_its_claim_goes_on_with_that_one() -> None:
+def test_agent_killed_right_after_a_claim_resumes_that_term() -> None:
     """It had released a term a moment before, and no disk is as fast as that."""
     world = World(seed=1)
     world.form()
@@ -76,17 +79,18 @@ def test_an_agent_that_dies_at_once_after_its_claim_goes_on_with_that_one() -> N
     world.run(0.3)
     machine.start_agent()
     world.run(2)
-    assert active(world) == ["a"] and machine.core.term == last, world.log
+    assert active(world) == ["a"], world.log
+    assert machine.core.term == last, world.log
 
 
-def test_a_term_whose_lease_is_over_is_no_longer_resumed_and_not_used_again(world: World) -> None:
+def test_expired_term_is_neither_resumed_nor_reused(world: World) -> None:
     """Its disk has taken no term since, and the gateway that knew of it is gone, too."""
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
     machine.writer.store.full = True
     assert machine.core is not None
-    machine.core.terms.watch(Term(500, "b"))
+    machine.core.terms.observe(Term(500, "b"))
     world.fail_over("b")
     world.run(1)
     world.fail_over("a")
@@ -100,7 +104,8 @@ def test_a_term_whose_lease_is_over_is_no_longer_resumed_and_not_used_again(worl
     world.run(world.timing.lease_s + 2)
     machine.start_agent()
     world.run(70)
-    assert active(world) == ["b"] and machine.core.term.counter > last, world.log
+    assert active(world) == ["b"], world.log
+    assert machine.core.term.counter > last, world.log
 
 
 def test_a_term_that_ended_with_its_lease_is_forgotten_when_the_agent_comes_back(world: World) -> None:

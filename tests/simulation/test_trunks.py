@@ -19,12 +19,13 @@ def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken:
     world.run(ACQUAINTED_S)
     inject(world, Fault(0, "native_vlan_dead", broken, 30))
     world.run(40)
-    assert world.serving() == [serves] and len(world.terms) == terms, world.log
+    assert world.serving() == [serves], world.log
+    assert len(world.terms) == terms, world.log
     assert world.none_longest <= DEAD_LAN_S
     assert world.both == 0
 
 
-def test_the_port_of_a_vlan_hears_that_vlan_and_none_within_it() -> None:
+def test_vlan_port_receives_its_own_vlan_but_no_nested_one() -> None:
     frame = arp_probe(ELSEWHERE_MAC)
     assert received(_FILTER, frame, former_tag=100) == frame
     assert not received(_FILTER, tagged(frame, 7), former_tag=100)

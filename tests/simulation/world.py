@@ -91,7 +91,7 @@ class World:
         self.watchers: list[Callable[[], None]] = []
         self.released: list[bool] = []  #: of each claim whether it knew that the other gateway had released
         self.terms: list[Term] = []
-        self.forget_figures()
+        self.reset_measurements()
         self.machines = {name: Machine(name, self) for name in MACS}
         a, b = self.machines.values()
         a.peer = b
@@ -147,7 +147,7 @@ class World:
     def path(self, machine: Machine, path: Path) -> SimulatedPath:
         return SimulatedPath(machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name])
 
-    def arbiter_hand(self, _machine: Machine) -> ArbiterClient:
+    def create_arbiter_client(self, _machine: Machine) -> ArbiterClient:
         """Return a new agent's hand on the arbiter: there is none."""
         return ArbiterClient(None)
 
@@ -170,8 +170,8 @@ class World:
         machine.clocks.boot(machine.clocks.boot_s())
         machine.database.crash()
         for port in DIRECT_PORTS:
-            for one in self.machines.values():
-                one.carrier[port] = machine.peer.powered
+            for other_machine in self.machines.values():
+                other_machine.carrier[port] = machine.peer.powered
 
     def form(self) -> None:
         """Bring both up, A active."""
@@ -353,7 +353,7 @@ class World:
     def services_twice(self, longest: float) -> None:
         self._twice = longest
 
-    def forget_figures(self) -> None:
+    def reset_measurements(self) -> None:
         self._both = self._none = self._twice = 0.0
         self._serving = 0
         self._since = self.now

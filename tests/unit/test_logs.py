@@ -16,7 +16,7 @@ from flask_hsmx_cluster.agent.event_log import AlarmLog
 from flask_hsmx_cluster.decision import reasons
 from flask_hsmx_cluster.decision.model import HandoverReason
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.logs import ErrorsOnce, Trouble
+from flask_hsmx_cluster.logs import RepeatedErrorFilter, Trouble
 from flask_hsmx_cluster.sentence import Sentence
 
 log = logging.getLogger("flask_hsmx_cluster.test")
@@ -135,7 +135,7 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
     now = [1000.0]
     passed = []
     monkeypatch.setattr(logs.time, "monotonic", lambda: now[0])
-    once = ErrorsOnce()
+    once = RepeatedErrorFilter()
 
     def fail(error: Any) -> None:
         try:
@@ -149,7 +149,7 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
         fail(ClusterError(f"try {number}"))
     fail(ClusterError("another job"))
     assert passed == ["try 0 failed", "another job failed"]
-    now[0] += logs.ERROR_AGAIN_S
+    now[0] += logs.ERROR_REPEAT_INTERVAL_S
     fail(ClusterError("try 3"))
     assert passed[2:] == ["try 3 failed (repeated 2 times since the last entry)"]
 

@@ -8,7 +8,7 @@ from ...decision.model import HandoverReason
 from ...linux.clock import boot_time_s
 
 #: How long after a request its events are expected, s.
-EXPECTED_S = 15.0
+EVENT_TIMEOUT_S = 15.0
 _ROLES = ("active", "passive")
 _REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
 #: The kinds of events that each action of the heartbeat loop causes.
@@ -29,7 +29,7 @@ class Attribution:
     def expect(self, action: str) -> None:
         """Note that the present user asks for an action, on this gateway or on the other."""
         for kind in KINDS.get(action, ()):
-            self._expected[kind] = user.current(), action, boot_time_s() + EXPECTED_S
+            self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
 
     def user_of(self, kind: str, text: str) -> str:
         """Return the name of the user who caused an event; empty if nobody did."""

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 #: Jobs that may wait; more are dropped (events) and counted, never waited for.
 MAX_WAITING = 1000
 #: Retry interval of failed writes, s.
-AGAIN_S = 5.0
+RETRY_INTERVAL_S = 5.0
 
 
 class Terms(Protocol):
@@ -52,7 +52,7 @@ class StoreWriter:
         self.dropped = 0
         self.reserved = 0  #: highest term that this process has reserved on disk
         self._callbacks: dict[str, Callable[[], Any]] = {}
-        self._kept: dict[str, Callable[[], Any]] = {}
+        self._until_written: dict[str, Callable[[], Any]] = {}
         self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MAX_WAITING)
         self._trouble = Trouble(log, "What the next agent needs can be written again")
         self._thread = threading.Thread(target=self._run, name="store writer", daemon=True)
@@ -67,8 +67,8 @@ class StoreWriter:
 
     def keep(self, name: str, job: Callable[[], Any]) -> None:
         """Queue a job that is retried until it succeeds, or until a later job of the same name replaces it."""
-        self._kept[name] = job
-        self.do(lambda: self._try(name))
+        self._until_written[name] = job
+        self.do(lambda: self._attempt(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
         """Queue an event for the log that people read."""
@@ -87,27 +87,27 @@ class StoreWriter:
         self._thread.join(timeout_s)
 
     def _run(self) -> None:
-        again_at = boot_time_s() + AGAIN_S
-        going_on = True
-        while going_on:
+        again_at = boot_time_s() + RETRY_INTERVAL_S
+        running = True
+        while running:
             if boot_time_s() >= again_at:  # also while busy: a full disk causes many events
-                self._try_all()
-                again_at = boot_time_s() + AGAIN_S
+                self._retry_failed()
+                again_at = boot_time_s() + RETRY_INTERVAL_S
             try:
-                job = self._jobs.get(timeout=max(0.0, again_at - boot_time_s()) if self._kept else None)
+                job = self._jobs.get(timeout=max(0.0, again_at - boot_time_s()) if self._until_written else None)
             except queue.Empty:
                 continue
-            going_on = job is not None
-            self._write(job or self._try_all)
+            running = job is not None
+            self._write(job or self._retry_failed)
 
-    def _try_all(self) -> None:
-        for name in tuple(self._kept):
-            self._try(name)
+    def _retry_failed(self) -> None:
+        for name in tuple(self._until_written):
+            self._attempt(name)
 
-    def _try(self, name: str) -> None:
-        job = self._kept.pop(name, None)
+    def _attempt(self, name: str) -> None:
+        job = self._until_written.pop(name, None)
         if job is not None and not self._write(job):
-            self._kept.setdefault(name, job)  # unless a later job has replaced it
+            self._until_written.setdefault(name, job)  # unless a later job has replaced it
 
     def _write(self, job: Callable[[], Any]) -> bool:
         try:

@@ -41,12 +41,12 @@ def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
     """Return the dict forms of rows; the inverse of :func:`to_rows`."""
     mapper = class_mapper(model)
     names = [attribute.key for attribute in mapper.attrs if attribute.key not in ("revision", "position")]
-    found = [{name: getattr(row, name) for name in names} for row in rows]
-    for child, data in product(mapper.relationships, found):
+    items = [{name: getattr(row, name) for name in names} for row in rows]
+    for child, data in product(mapper.relationships, items):
         data[child.key] = from_rows(child.mapper.class_, data[child.key])
-    for name, data in product(_LINE_COLUMNS.intersection(names), found):
+    for name, data in product(_LINE_COLUMNS.intersection(names), items):
         data[name] = data[name].split("\n") if data[name] else []
-    return found
+    return items
 
 
 def revision_row(revision: Revision) -> m.SettingsRevision:

@@ -70,7 +70,7 @@ class StoreFile:
             raise
 
     def close(self) -> None:
-        """Close the database. The store is of no use afterwards."""
+        """Close the database."""
         with self.lock:
             self._engine.dispose()
 
@@ -95,8 +95,8 @@ class StoreFile:
 
     def _prepare_schema(self) -> None:
         with self._errors(), self._engine.begin() as connection:
-            found = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
-            if found > m.SCHEMA_VERSION:
+            stored_version = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
+            if stored_version > m.SCHEMA_VERSION:
                 raise StoreDamaged(
                     Sentence(
                         "The node store %(path)s was written by a later version of the extension. "
@@ -108,17 +108,17 @@ class StoreFile:
                         repair_remedy=REPAIR_REMEDY,
                     ),
                 )
-            if found < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
+            if stored_version < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
                 raise damaged(self.path, Sentence("its consistency check failed"))
-            if found == m.SCHEMA_VERSION:
+            if stored_version == m.SCHEMA_VERSION:
                 return  # nothing is written: the disk may be full, and the agent must start
-            if not found and connection.exec_driver_sql("SELECT name FROM sqlite_master").first():
+            if not stored_version and connection.exec_driver_sql("SELECT name FROM sqlite_master").first():
                 raise StoreError(
                     Sentence("The file %(path)s is not a node store: it has another program's tables.", path=self.path),
                     Sentence("Move it away, or correct HSMX_CLUSTER_STATE_DIR."),
                 )
             connection.exec_driver_sql("BEGIN IMMEDIATE")  # otherwise each statement would be a transaction
-            for version in range(found or m.SCHEMA_VERSION, m.SCHEMA_VERSION):
+            for version in range(stored_version or m.SCHEMA_VERSION, m.SCHEMA_VERSION):
                 for statement in m.UPGRADES.get(version, ()):
                     connection.exec_driver_sql(statement)
             m.Base.metadata.create_all(connection)
@@ -184,8 +184,8 @@ class StoreFile:
             if name not in self.cache:
                 with self.session() as session:
                     self.cache[name] = read(session)
-            found: T = self.cache[name]
-            return found
+            value: T = self.cache[name]
+            return value
 
 
 def _engine(path: Path) -> Engine:

@@ -175,7 +175,7 @@ class NodeStore:
         with self.file.invalidating_session() as session:
             identity = session.get(m.Identity, 1)
             if identity is None:
-                self._take_on(session, machine, macs)
+                self._create_identity(session, machine, macs)
                 return True
             if identity.machine_digest != _machine_digest(machine):
                 return False
@@ -195,10 +195,10 @@ class NodeStore:
         with self.file.invalidating_session() as session:
             session.execute(delete(m.Identity))
             session.execute(delete(m.IdentityMac))
-            self._take_on(session, machine, macs)
+            self._create_identity(session, machine, macs)
 
     @staticmethod
-    def _take_on(session: Session, machine: str, macs: Mapping[str, str]) -> None:
+    def _create_identity(session: Session, machine: str, macs: Mapping[str, str]) -> None:
         session.add(m.Identity(node_id=uuid4().hex, machine_digest=_machine_digest(machine)))
         NodeStore._remember_macs(session, macs, MAX_MACS)
 
@@ -266,7 +266,7 @@ class NodeStore:
                 self.revisions.read(session, head.prepared) if head.prepared else None,
                 self.revisions.read(session, head.conflict) if head.conflict else None,
                 head.peer_digest,
-                self._there(session, head),
+                self._read_peer_revision(session, head),
             )
 
         return self.file.cached("heads", read)
@@ -369,7 +369,7 @@ class NodeStore:
             session.add(m.Peer(id=1, **vars(peer)))
 
     def finish_joining(self, revision_state: RevisionState) -> None:
-        """Put the agreed settings in force."""
+        """Apply the agreed settings."""
         with self.file.invalidating_session() as session:
             self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
@@ -386,7 +386,7 @@ class NodeStore:
         return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
 
     def set_peer(self, peer: PeerInfo | None) -> None:
-        """Store the peer's facts if they have changed."""
+        """Store the peer's information if it has changed."""
         with self.file.session() as session:
             self.file.cache.pop("peer", None)
             if self._read_peer(session) == peer:
@@ -396,7 +396,7 @@ class NodeStore:
                 session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerInfo) -> None:
-        """Store the facts that come with each request. If the write fails, cache them and retry with the next one."""
+        """Store the information sent with each request. If the write fails, cache them and retry with the next one."""
         with self.file.lock:
             if self.file.cache.get("peer") == peer == self._stored_peer:
                 return  # else each request would cost a write to the disk
@@ -427,7 +427,7 @@ class NodeStore:
             raise damaged(self.path, Sentence("the other gateway's TCP port is invalid"))
         return row.http_port
 
-    def _there(self, session: Session, head: m.RevisionHead) -> Revision | None:
+    def _read_peer_revision(self, session: Session, head: m.RevisionHead) -> Revision | None:
         """Return the peer's applied revision, if it is known and differs from ours."""
         if head.peer_digest == head.applied or session.get(m.SettingsRevision, head.peer_digest) is None:
             return None
@@ -464,7 +464,7 @@ class NodeStore:
             if state is not None:
                 session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
 
-    # -- the data's standing ----------------------------------------------------------------------------------
+    # -- data freshness ---------------------------------------------------------------------------------------
 
     def standing(self) -> DataFreshness:
         """Return how fresh this gateway's data was, compared with the peer's."""

@@ -49,7 +49,7 @@ class TakeoverCounts:
             session.execute(insert(m.TAKEOVERS).prefix_with("OR REPLACE"), rows)
 
     def forget(self, session: Session) -> None:
-        """Start again at zero, as the gateway leaves its cluster."""
+        """Reset the counts when the gateway leaves its cluster."""
         if exists(session, m.TAKEOVERS):
             session.execute(delete(m.TAKEOVERS))
         self._counts = {}

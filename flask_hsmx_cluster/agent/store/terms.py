@@ -10,7 +10,7 @@ from ...sentence import Sentence
 from .sqlite import StoreFile, damaged
 
 #: A term counter above this is reset for the next cluster.
-MANY_TERMS = MAX_TERM // 2
+RESET_THRESHOLD = MAX_TERM // 2
 
 
 class TermCounter:
@@ -20,7 +20,7 @@ class TermCounter:
         self._file = file
 
     def reserve(self, counter: int) -> None:
-        """Put on disk that terms up to ``counter`` may have been used. It never goes back."""
+        """Record on disk that terms up to ``counter`` may have been used. The value never decreases."""
         with self._file.session() as session:
             row = session.get(m.ReservedTerm, 1) or m.ReservedTerm(id=1, counter=0)
             row.counter = max(row.counter, min(counter, MAX_TERM))
@@ -39,5 +39,5 @@ class TermCounter:
     def reset_if_exhausted(session: Session) -> None:
         """Reset the counter only if it is nearly exhausted: the gateway may rejoin, and terms must never decrease."""
         row = session.get(m.ReservedTerm, 1)
-        if row is not None and row.counter > MANY_TERMS:
+        if row is not None and row.counter > RESET_THRESHOLD:
             row.counter = 0

@@ -142,7 +142,7 @@ def changed_line(source: str, mutated: str) -> str:
 def all_cores() -> list[BrokenCore]:
     """Return the broken cores, in the order of their names, those made by hand first."""
     patches = [Patch(path) for path in sorted(PATCHES.glob("*.patch"))]
-    mutants = [Mutant(**one) for one in tomllib.loads(MUTANTS.read_text())["mutant"]]
+    mutants = [Mutant(**entry) for entry in tomllib.loads(MUTANTS.read_text())["mutant"]]
     return [*patches, *sorted(mutants, key=lambda one: one.name)]
 
 

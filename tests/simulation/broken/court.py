@@ -1,4 +1,4 @@
-"""Judges many broken cores at a time, and keeps each verdict as it comes."""
+"""Runs the simulation against many broken cores in parallel, and caches each verdict."""
 
 from __future__ import annotations
 

@@ -59,8 +59,8 @@ def draw(seed: int, count: int) -> Iterator[Mutant]:
         lines = [line.strip() for line in source.splitlines()]
         unique = {line for line, times in Counter(lines).items() if times == 1}
         for operator in OPERATORS:
-            found = [lines[at - 1] for at in positions(source, operator)]
-            lots += [(module, operator, n, line) for n, line in enumerate(found) if line in unique]
+            candidates = [lines[at - 1] for at in positions(source, operator)]
+            lots += [(module, operator, n, line) for n, line in enumerate(candidates) if line in unique]
     random.Random(seed).shuffle(lots)
     for module, operator, occurrence, line in lots[:count]:
         source = (REPOSITORY / DECISION / module).read_text()

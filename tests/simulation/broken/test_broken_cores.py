@@ -21,7 +21,7 @@ QUICK = ("no_burst", "both_passive_for_ever", "deaf_to_answers")
 JUDGE = Judge(seeds=6, minutes=10, scenarios=False)
 
 
-def test_half_of_them_are_made_by_a_tool() -> None:
+def test_half_of_the_broken_cores_are_generated_mutants() -> None:
     makers = Counter(core.maker for core in CORES)
     assert makers["hand"] >= 12
     assert makers["cosmic-ray"] >= 12
@@ -30,7 +30,7 @@ def test_half_of_them_are_made_by_a_tool() -> None:
 
 
 @pytest.mark.parametrize("core", CORES, ids=lambda core: core.name)
-def test_it_breaks_the_shipped_source_and_is_still_python(core: BrokenCore, tmp_path: Path) -> None:
+def test_broken_core_applies_and_is_valid_python(core: BrokenCore, tmp_path: Path) -> None:
     for place in BREAKABLE:
         shutil.copytree(REPOSITORY / place, tmp_path / place)
     core.apply(tmp_path)
@@ -43,12 +43,12 @@ def test_it_breaks_the_shipped_source_and_is_still_python(core: BrokenCore, tmp_
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_it_is_caught(name: str) -> None:
+def test_broken_core_is_caught(name: str) -> None:
     core = next(core for core in CORES if core.name == name)
     assert JUDGE.judge(core).caught, core.idea
 
 
-def test_where_nothing_can_be_run_nothing_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unusable_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
     """A virtual environment that had gone once made 57 of 74 look caught."""
     judge = Judge(seeds=1, minutes=1, scenarios=False)
     assert not judge.shipped(1)
@@ -57,7 +57,7 @@ def test_where_nothing_can_be_run_nothing_is_caught(monkeypatch: pytest.MonkeyPa
         judge.judge(CORES[0])
 
 
-def test_what_does_not_end_is_told_from_what_was_killed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_timeout_is_distinguished_from_a_killed_run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(judging, "MAX_RUN_S", 1)
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "__init__.py").touch()

@@ -72,13 +72,13 @@ def revision_state() -> RevisionState:
     return RevisionState(first, ("0" * 64, "1" * 64), peer_digest=first.digest)
 
 
-def test_the_file_is_its_owners_only(store: NodeStore, path: Path) -> None:
+def test_store_file_is_readable_by_its_owner_only(store: NodeStore, path: Path) -> None:
     store.record("x", "info", "x")
     for file in path.parent.iterdir():
         assert stat.S_IMODE(file.stat().st_mode) == 0o600, file
 
 
-def test_a_file_that_others_could_read_is_closed_to_them(path: Path) -> None:
+def test_loose_file_permissions_are_tightened(path: Path) -> None:
     NodeStore(path).close()
     path.chmod(0o644)
     NodeStore(path).close()
@@ -104,7 +104,7 @@ def test_settings_survive_a_restart_unchanged(store: NodeStore, path: Path) -> N
     again.close()
 
 
-def test_settings_that_would_come_back_as_others_are_refused(store: NodeStore) -> None:
+def test_settings_that_do_not_round_trip_are_refused(store: NodeStore) -> None:
     """Stored all the same, they would count as damage, and keep this gateway out of its cluster."""
     before = revision_state()
     store.save_revision_state(before, [KEY])
@@ -117,7 +117,7 @@ def test_settings_that_would_come_back_as_others_are_refused(store: NodeStore) -
     assert store.revision_state() == before
 
 
-def test_saving_again_replaces(store: NodeStore) -> None:
+def test_saving_again_replaces_the_revision_state(store: NodeStore) -> None:
     first = revision_state()
     store.save_revision_state(first, [KEY])
     second = revisions.apply(
@@ -129,7 +129,7 @@ def test_saving_again_replaces(store: NodeStore) -> None:
     assert store.keys() == (KEY,)
 
 
-def test_what_the_other_gateway_has_in_force_still_survives_a_restart(store: NodeStore, path: Path) -> None:
+def test_peers_applied_revision_survives_a_restart(store: NodeStore, path: Path) -> None:
     first = revision_state()
     first = revisions.confirmed(first, first.applied.digest)
     revision = revisions.draft(first, SETTINGS, A, "A", "later", KEY)
@@ -176,7 +176,7 @@ def test_leaving_forgets_every_secret(store: NodeStore, path: Path) -> None:
     assert b"FINDME" not in path.read_bytes()
 
 
-def test_the_standing_of_the_data_survives_a_restart_and_ends_with_the_cluster(store: NodeStore, path: Path) -> None:
+def test_data_freshness_survives_a_restart_and_is_cleared_on_leaving(store: NodeStore, path: Path) -> None:
     assert store.standing() == DataFreshness()
     wanted = DataFreshness(followed=True, behind=True, in_step_at="2030-05-06T07:08:09+00:00", degraded_at="")
     store.remember_standing(wanted)
@@ -205,7 +205,7 @@ def test_former_keys_are_retired_and_forgotten_with_the_cluster(store: NodeStore
     again.close()
 
 
-def test_a_store_of_the_first_schema_gets_a_place_for_retired_keys(store: NodeStore, path: Path) -> None:
+def test_first_schema_is_upgraded_with_a_table_for_retired_keys(store: NodeStore, path: Path) -> None:
     store.save_revision_state(revision_state(), [KEY])
     store.close()
     column = "ALTER TABLE pairing ADD COLUMN attempts_left INTEGER NOT NULL DEFAULT 5"
@@ -218,7 +218,7 @@ def test_a_store_of_the_first_schema_gets_a_place_for_retired_keys(store: NodeSt
     again.close()
 
 
-def test_terms_never_go_back(store: NodeStore, path: Path) -> None:
+def test_reserved_term_never_decreases(store: NodeStore, path: Path) -> None:
     assert store.terms.highest_reserved() == 0
     store.terms.reserve(7)
     store.terms.reserve(5)
@@ -235,13 +235,13 @@ def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.M
     monkeypatch.setattr(models, "MAX_EVENTS", 10)
     for number in range(25):
         store.record("kind", "info", f"event {number}", ["because", "x" * 2000])
-    found = store.events(limit=100)
-    assert [event["text"] for event in found] == [f"event {number}" for number in range(24, 14, -1)]
-    assert found[0]["evidence"][0] == "because"
-    assert len(found[0]["evidence"][1]) == 500
-    assert found[0]["node"] == "A"
-    assert found[0]["at"].endswith("+00:00")
-    assert store.events(limit=2, before=found[3]["id"]) == found[4:6]
+    events = store.events(limit=100)
+    assert [event["text"] for event in events] == [f"event {number}" for number in range(24, 14, -1)]
+    assert events[0]["evidence"][0] == "because"
+    assert len(events[0]["evidence"][1]) == 500
+    assert events[0]["node"] == "A"
+    assert events[0]["at"].endswith("+00:00")
+    assert store.events(limit=2, before=events[3]["id"]) == events[4:6]
     assert len(store.events()) == 10
     store.close()
     with sqlite3.connect(store.path) as connection:
@@ -249,7 +249,7 @@ def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.M
     connection.close()
 
 
-def test_small_things_are_kept(store: NodeStore) -> None:
+def test_peer_pairing_and_maintenance_are_stored(store: NodeStore) -> None:
     peer = PeerInfo(B, "B", "5.3", "0.1", 1, 8080)
     store.set_peer(peer)
     assert store.peer() == peer
@@ -261,7 +261,7 @@ def test_small_things_are_kept(store: NodeStore) -> None:
     assert store.maintenance_until() is None
 
 
-def test_threads_share_it(store: NodeStore) -> None:
+def test_store_is_thread_safe(store: NodeStore) -> None:
     failed: list[BaseException] = []
 
     def work(number: int) -> None:
@@ -286,7 +286,7 @@ def test_threads_share_it(store: NodeStore) -> None:
 # -- identity (a cloned disk must not be its original) ------------------------------------------------------------
 
 
-def test_the_same_machine_is_itself(store: NodeStore) -> None:
+def test_same_machine_is_recognised(store: NodeStore) -> None:
     assert store.identify("machine", MACS)
     node_id = store.node_id
     assert len(node_id) == 32
@@ -308,7 +308,7 @@ def test_no_known_network_card_is_a_clone(store: NodeStore) -> None:
     assert not store.identify("machine", {"lan0": "02:99:99:99:99:99"})
 
 
-def test_starting_anew_makes_another_gateway(store: NodeStore) -> None:
+def test_identity_reset_creates_a_new_node_id(store: NodeStore) -> None:
     store.identify("machine", MACS)
     node_id = store.node_id
     store.save_revision_state(revision_state(), [KEY])
@@ -336,13 +336,13 @@ def refused(path: Path) -> StoreError:
     return error.value
 
 
-def test_not_a_database(path: Path) -> None:
+def test_file_that_is_no_database_is_refused(path: Path) -> None:
     path.parent.mkdir()
     path.write_bytes(b"this is no database" * 100)
     assert "damaged" in refused(path).message
 
 
-def test_damaged_pages(store: NodeStore, path: Path) -> None:
+def test_damaged_pages_are_detected(store: NodeStore, path: Path) -> None:
     store.save_revision_state(revision_state(), [KEY])
     store.close()
     data = bytearray(path.read_bytes())
@@ -352,7 +352,7 @@ def test_damaged_pages(store: NodeStore, path: Path) -> None:
     assert "damaged" in refused(path).message
 
 
-def test_altered_settings(store: NodeStore, path: Path) -> None:
+def test_altered_settings_are_detected(store: NodeStore, path: Path) -> None:
     store.save_revision_state(revision_state(), [KEY])
     store.close()
     with sqlite3.connect(path) as connection:
@@ -370,14 +370,14 @@ def _revision_state_of(path: Path) -> None:
         store.close()
 
 
-def test_pages_damaged_in_the_middle_of_a_word(store: NodeStore, path: Path) -> None:
+def test_damage_inside_a_text_is_detected(store: NodeStore, path: Path) -> None:
     store.close()
     path.write_bytes(path.read_bytes().replace(b"NOT NULL", b"NOT\xf2NULL"))
     with pytest.raises(StoreError, match="damaged"):
         NodeStore(path)
 
 
-def test_an_identity_that_is_none(store: NodeStore, path: Path) -> None:
+def test_invalid_node_id_is_detected(store: NodeStore, path: Path) -> None:
     store.identify("machine", MACS)
     store.close()
     with sqlite3.connect(path) as database:
@@ -387,7 +387,7 @@ def test_an_identity_that_is_none(store: NodeStore, path: Path) -> None:
         _ = NodeStore(path).node_id
 
 
-def test_somebody_elses_database_is_left_alone(path: Path) -> None:
+def test_foreign_database_is_refused_and_unchanged(path: Path) -> None:
     path.parent.mkdir()
     with sqlite3.connect(path) as database:
         database.execute("CREATE TABLE guest (name)")
@@ -416,7 +416,7 @@ except StoreError as error:
 
 
 @pytest.mark.parametrize("crashed", [False, True])
-def test_a_full_disk_keeps_no_gateway_from_starting(store: NodeStore, path: Path, crashed: bool) -> None:
+def test_store_opens_on_a_full_disk(store: NodeStore, path: Path, crashed: bool) -> None:
     store.identify("machine", MACS)
     if not crashed:
         store.close()
@@ -430,7 +430,7 @@ def test_a_full_disk_keeps_no_gateway_from_starting(store: NodeStore, path: Path
     assert "disk is full" in done.stdout
 
 
-def test_later_schema(path: Path) -> None:
+def test_newer_schema_is_refused(path: Path) -> None:
     path.parent.mkdir()
     with sqlite3.connect(path) as connection:
         connection.execute("PRAGMA user_version = 99")
@@ -441,14 +441,12 @@ def test_later_schema(path: Path) -> None:
 def changed(path: Path, *statements: str) -> Any:
     """Change a closed node store; return the last statement's first row."""
     with sqlite3.connect(path) as database:
-        found = [database.execute(statement).fetchone() for statement in statements]
+        values = [database.execute(statement).fetchone() for statement in statements]
     database.close()
-    return found[-1]
+    return values[-1]
 
 
-def test_a_store_of_an_earlier_schema_is_upgraded_as_a_whole_or_not_at_all(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_schema_upgrade_is_atomic(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The present schema plays the next one: a column and a table of it are new."""
     earlier = models.SCHEMA_VERSION
     now = models.SCHEMA_VERSION + 1
@@ -470,13 +468,13 @@ def test_a_store_of_an_earlier_schema_is_upgraded_as_a_whole_or_not_at_all(
     NodeStore(path.with_name("new.sqlite")).close()
 
 
-def test_tables_are_called_what_their_models_are() -> None:
+def test_table_names_match_their_models() -> None:
     for mapper in models.Base.registry.mappers:
         assert str(mapper.local_table).replace("_", "") == mapper.class_.__name__.lower()
 
 
 @pytest.mark.parametrize("what", ["link", "directory"])
-def test_something_else_instead_of_a_file(path: Path, what: str) -> None:
+def test_store_path_that_is_no_regular_file_is_refused(path: Path, what: str) -> None:
     path.parent.mkdir()
     if what == "link":
         path.symlink_to("/dev/null")
@@ -488,13 +486,13 @@ def test_something_else_instead_of_a_file(path: Path, what: str) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write anywhere")
-def test_no_permission(path: Path) -> None:
+def test_unwritable_directory_is_reported(path: Path) -> None:
     path.parent.mkdir(mode=0o500)
     assert "cannot be opened" in refused(path).message
 
 
 @pytest.mark.parametrize("recipients", [(), ("a@b",), ("a@b", "")])
-def test_a_list_in_a_column_keeps_the_digest(recipients):
+def test_list_stored_in_a_text_column_keeps_the_digest(recipients):
     target = Target(name="noc", kind="webhook", address="http://10.0.0.9/", recipients=recipients)
     revision = revisions.draft(None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY)
     assert records.revision_from_row(records.revision_row(revision)).digest == revision.digest

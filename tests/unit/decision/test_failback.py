@@ -24,10 +24,10 @@ PREFERRING = replace(GOOD, advanced=replace(GOOD.advanced, preferred=B, preferre
 
 
 def fields(advanced: Advanced) -> list[str]:
-    return [one.field for one in rules.check(replace(GOOD, advanced=advanced), PORTS) if one.blocking]
+    return [finding.field for finding in rules.check(replace(GOOD, advanced=advanced), PORTS) if finding.blocking]
 
 
-def test_it_survives_its_dict_form_and_needs_a_version_that_knows_it() -> None:
+def test_preferred_gateway_round_trips_and_requires_a_newer_protocol() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(PREFERRING)))) == PREFERRING
     assert PREFERRING.protocol == 5
     assert GOOD.protocol < 5
@@ -36,26 +36,26 @@ def test_it_survives_its_dict_form_and_needs_a_version_that_knows_it() -> None:
     assert to_dict(from_dict(plain)) == to_dict(GOOD), "without one a delay says nothing"
 
 
-def test_it_is_one_of_the_two_and_its_delay_has_bounds() -> None:
+def test_preferred_gateway_must_be_a_member_and_its_delay_is_bounded() -> None:
     assert not fields(PREFERRING.advanced)
     assert fields(replace(PREFERRING.advanced, preferred="c" * 32)) == ["advanced.preferred"]
     for minutes in (0, 1441):
         assert fields(replace(PREFERRING.advanced, preferred_delay_min=minutes)) == ["advanced.preferred_delay_min"]
 
 
-def test_self_means_this_gateway() -> None:
+def test_preferred_value_self_means_this_gateway() -> None:
     data = to_dict(GOOD)
     data["advanced"] |= {"preferred": "self", "preferred_delay_min": 5}
     assert from_dict(filled(data, GOOD, A, "gateway-a")).advanced.preferred == A
 
 
-def test_a_gateway_that_leaves_takes_the_preference_along() -> None:
+def test_preference_is_cleared_when_that_gateway_leaves() -> None:
     left = without(PREFERRING, B)
     assert left.advanced == GOOD.advanced
     assert left.protocol < 5
 
 
-def test_it_is_stored(tmp_path: Path) -> None:
+def test_preferred_gateway_is_stored(tmp_path: Path) -> None:
     revision_state = RevisionState(revisions.draft(None, PREFERRING, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.sqlite")
     store.save_revision_state(revision_state, [KEY])
@@ -79,17 +79,17 @@ def test_it_is_stored(tmp_path: Path) -> None:
         ({"name": "", "left_s": None, "why": "", "delay_s": 600}, "active", ""),
     ],
 )
-def test_what_is_said(found: dict[str, object] | None, role: str, said: str) -> None:
+def test_failback_status_text(found: dict[str, object] | None, role: str, said: str) -> None:
     text = words.preference_status({"preference": found, "node": {"role": role}})
     assert said in text
     assert bool(text) == bool(said)
 
 
-def test_a_gateway_of_a_former_version_is_to_be_updated_first(world: World) -> None:
-    held = world.a.service.settings()
-    held["settings"]["advanced"] |= {"preferred": "self", "preferred_delay_min": 5}
-    facts = world.a.store.peer()
-    assert facts is not None
-    world.a.store.set_peer(replace(facts, protocol=4))
+def test_preference_is_refused_while_the_peer_runs_an_old_version(world: World) -> None:
+    current = world.a.service.settings()
+    current["settings"]["advanced"] |= {"preferred": "self", "preferred_delay_min": 5}
+    peer_info = world.a.store.peer()
+    assert peer_info is not None
+    world.a.store.set_peer(replace(peer_info, protocol=4))
     with pytest.raises(ChecksFailed, match="does not know all of these settings"):
-        world.a.service.propose(held["settings"], held["revision"])
+        world.a.service.propose(current["settings"], current["revision"])

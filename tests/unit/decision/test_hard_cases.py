@@ -39,17 +39,18 @@ def test_each_scenario_exists(case: HardCase) -> None:
     assert case.rule
     for scenario in case.scenarios:
         module, _, name = scenario.partition("::")
-        assert name.startswith("test_") and name in functions(TESTS / module), scenario
+        assert name.startswith("test_"), scenario
+        assert name in functions(TESTS / module), scenario
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_is_simulated_and_in_chaos_or_it_is_said_why_not(case: HardCase) -> None:
+def test_each_hard_case_is_simulated_and_in_chaos_or_has_a_reason(case: HardCase) -> None:
     simulated = any(scenario.startswith("simulation/") for scenario in case.scenarios)
     assert simulated is not bool(case.not_simulated), "a scenario of the simulator, or a reason, and not both"
     assert bool(case.chaos) is not bool(case.not_in_chaos), "a kind of fault, or a reason, and not both"
 
 
-def test_no_case_comes_twice() -> None:
+def test_hard_case_keys_are_unique() -> None:
     keys = [case.key for case in HARD_CASES]
     assert len(set(keys)) == len(keys)
 
@@ -62,6 +63,6 @@ def test_each_case_that_the_source_cites_exists() -> None:
             assert set(re.findall(r"``(\w+)``", citation)) <= keys, path
 
 
-def test_each_kind_of_fault_is_one_of_the_drivers() -> None:
+def test_each_named_fault_exists_in_the_chaos_driver() -> None:
     named = {kind for case in HARD_CASES for kind in case.chaos}
     assert not KINDS.exists() or named <= kinds()

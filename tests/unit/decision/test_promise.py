@@ -26,7 +26,7 @@ MOVES = ("claim", "step_down")
 
 
 @pytest.mark.parametrize("path", GENERATED, ids=lambda path: path.name)
-def test_a_generated_file_is_what_the_code_does(path: Path) -> None:
+def test_generated_file_is_up_to_date(path: Path) -> None:
     assert path.read_text() == GENERATED[path](), AGAIN
 
 
@@ -35,10 +35,11 @@ def test_each_combination_is_in_one_row(table: Table) -> None:
     rows = table.rows()
     for case in table.cases():
         fitting = [row for row in rows if row.fits(case)]
-        assert len(fitting) == 1 and fitting[0].outcome == table.found[case], case
+        assert len(fitting) == 1, case
+        assert fitting[0].outcome == table.by_case[case], case
 
 
-def test_each_way_to_take_or_give_up_the_role_is_in_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_claim_and_step_down_is_covered_by_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
     """A table whose states the code cannot be in misses what it does: so none of its calls may be left out."""
     places = {
         (file.name, node.lineno)
@@ -59,11 +60,12 @@ def test_each_way_to_take_or_give_up_the_role_is_in_a_table(monkeypatch: pytest.
     for name in MOVES:
         monkeypatch.setattr(Core, name, watched(getattr(Core, name)))
     for table in TABLES:
-        assert replace(table).found  # asked anew
-    assert len(places) > 15 and places <= reached, places - reached
+        assert replace(table).by_case  # asked anew
+    assert len(places) > 15, places - reached
+    assert places <= reached, places - reached
 
 
-def test_an_outcome_that_never_comes_or_was_not_declared_is_an_error() -> None:
+def test_unreachable_or_undeclared_outcome_is_an_error() -> None:
     columns = (Column("number", {"one": (1,), "two": (2,)}),)
     for declared in (("1", "2", "3"), ("1",)):
         with pytest.raises(ValueError, match="declared"):
@@ -71,14 +73,14 @@ def test_an_outcome_that_never_comes_or_was_not_declared_is_an_error() -> None:
     assert len(Table("Number", "", columns, str, ("1", "2")).rows()) == 2
 
 
-def test_words_that_stand_for_states_with_different_outcomes_are_an_error() -> None:
+def test_label_that_covers_states_with_different_outcomes_is_an_error() -> None:
     columns = (Column("number", {"small": (1, 2), "large": (10,)}),)
     table = Table("Parity", "", columns, lambda number: str(number % 2), ("0", "1"))
     with pytest.raises(ValueError, match="small"):
         table.rows()
 
 
-def test_what_makes_no_difference_shares_a_row() -> None:
+def test_cases_with_the_same_outcome_share_a_row() -> None:
     yes_no = {"yes": (True,), "no": (False,)}
     columns = tuple(Column(name, yes_no) for name in "abc")
     table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
@@ -91,12 +93,12 @@ def test_what_makes_no_difference_shares_a_row() -> None:
     ]
 
 
-def test_each_fault_has_a_bound_and_words() -> None:
-    assert set(BOUNDS) == set(Fault) == {Fault(one.fault) for one in words.promises(Site(Timing()))}
+def test_each_fault_has_a_bound_and_a_description() -> None:
+    assert set(BOUNDS) == set(Fault) == {Fault(guarantee.fault) for guarantee in words.promises(Site(Timing()))}
     assert all(bound(fault, Site(Timing())).fault is fault for fault in Fault)
 
 
-def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
+def test_slower_heartbeats_and_shared_data_never_lower_a_bound() -> None:
     for fault in Fault:
         quick = bound(fault, Site(Timing()))
         slow = bound(fault, Site(Timing(interval_s=1.0, lease_s=4.0)))
@@ -107,7 +109,7 @@ def test_slower_heartbeats_and_shared_data_cost_no_less() -> None:
         assert quick.two_s <= shared.two_s
 
 
-def test_times_in_words_are_never_too_short() -> None:
+def test_displayed_times_are_rounded_up() -> None:
     assert [words.at_most(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
         "never",
         "0.20 s",

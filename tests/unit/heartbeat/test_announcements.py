@@ -1,4 +1,4 @@
-"""Announcements in portions: the few first, nothing lost, nothing after a release."""
+"""Address announcements: their order, their batches, and the process that builds their frames."""
 
 from __future__ import annotations
 
@@ -11,7 +11,13 @@ import pytest
 
 from flask_hsmx_cluster.decision.model import NEVER
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.heartbeat.announcements import AGAIN_S, AT_ONCE, FULL_S, Announcer, PortFrames
+from flask_hsmx_cluster.heartbeat.announcements import (
+    BATCH_SIZE,
+    QUEUE_FULL_RETRY_S,
+    REPEAT_BATCH_INTERVAL_S,
+    Announcer,
+    PortFrames,
+)
 from flask_hsmx_cluster.linux.frame_builder import FrameRequest, Frames, build_frames
 
 MAC = "02:00:00:00:00:01"
@@ -53,11 +59,11 @@ def run(announcer: Announcer, now: float) -> float:
     return now
 
 
-def test_virtual_ips_go_first_and_each_alias_once_before_any_twice() -> None:
+def test_virtual_ips_are_announced_first_and_aliases_round_by_round() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     announcer.announce(many(1000), {}, again=False, now=5.0)
-    assert len(wire.sent) <= 4 + AT_ONCE, "a turn of the loop sends one portion"
+    assert len(wire.sent) <= 4 + BATCH_SIZE, "a turn of the loop sends one portion"
     assert [frame[5:8] for _port, frame in wire.sent[:4]] == [b"vip"] * 4
     run(announcer, 5.0)
     assert len(wire.sent) == 4 + 2000
@@ -67,23 +73,23 @@ def test_virtual_ips_go_first_and_each_alias_once_before_any_twice() -> None:
     assert len({frame for _port, frame in wire.sent[1004:]}) == 1000
 
 
-def test_a_full_queue_loses_nothing() -> None:
+def test_full_send_queue_loses_no_announcement() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     wire.room = 100
     announcer.announce(many(1000), {}, again=False, now=5.0)
-    assert announcer.due == 5.0 + FULL_S
+    assert announcer.due == 5.0 + QUEUE_FULL_RETRY_S
     wire.room = 10**6
     run(announcer, 5.0)
     assert len(set(wire.sent)) == len(wire.sent) == 2004
 
 
-def test_a_repetition_takes_its_time_and_tells_known_neighbours_of_the_few() -> None:
+def test_repeated_announcement_is_paced_and_also_sent_by_unicast() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     announcer.announce(many(1000), {"lan0": [NEIGHBOUR]}, again=True, now=5.0)
     assert sum(frame.startswith(NEIGHBOUR) for _port, frame in wire.sent) == 1
-    assert announcer.due == 5.0 + AGAIN_S
+    assert announcer.due == 5.0 + REPEAT_BATCH_INTERVAL_S
     assert run(announcer, 5.0) > 6.0
 
 
@@ -107,7 +113,7 @@ def test_nothing_is_announced_after_a_release() -> None:
     assert announcer.due == NEVER
 
 
-def test_a_frame_of_one_address_is_what_scapy_makes_of_it() -> None:
+def test_frame_built_from_the_template_parses_in_scapy() -> None:
     """The frames of a port are one that scapy built, with each address put in its place."""
     from scapy.layers.l2 import ARP, Ether
 
@@ -122,12 +128,12 @@ def test_a_frame_of_one_address_is_what_scapy_makes_of_it() -> None:
         assert (probe.src, probe[ARP].psrc, probe[ARP].pdst, probe[ARP].hwsrc) == (ASKER, "0.0.0.0", address, ASKER)
 
 
-def test_a_thousand_are_built_in_one_go() -> None:
+def test_thousand_frames_are_built_in_one_request() -> None:
     built = build_frames([FrameRequest(f"10.50.{at // 250}.{at % 250 + 1}", MAC) for at in range(1000)])
     assert len({frames.announcements for frames in built}) == 1000
 
 
-def test_frames_of_several_requests_are_built_by_one_process_and_after_its_death_by_another() -> None:
+def test_scapy_process_is_reused_and_restarted_after_it_dies() -> None:
     wanted = [FrameRequest("10.0.0.7", MAC)]
     first = builders(wanted)
     built = build_frames(wanted)
@@ -140,7 +146,7 @@ def test_frames_of_several_requests_are_built_by_one_process_and_after_its_death
     assert builders(wanted) != first
 
 
-def test_what_scapy_cannot_build_is_told_and_the_next_is_built() -> None:
+def test_scapy_error_is_reported_and_the_next_request_works() -> None:
     with pytest.raises(NetworkError, match="ValueError"):
         build_frames([FrameRequest("no address", MAC)])
     assert len(build_frames([FrameRequest("10.0.0.7", MAC)])) == 1

@@ -7,8 +7,8 @@ import struct
 import pytest
 
 from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.evidence import FORMER_MAC_S
-from flask_hsmx_cluster.decision.failure_detection import MAX_UNSIGNED, SIGNS_WITHIN_S
+from flask_hsmx_cluster.decision.evidence import FORMER_MAC_GRACE_S
+from flask_hsmx_cluster.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
 from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
 from flask_hsmx_cluster.linux.netlink import RTM_NEWLINK
 from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, runtime_of
@@ -41,7 +41,9 @@ class Watcher:
                 )
                 coming.insert(0, events.Heard("sync", beat))
             effects = [effect for event in coming for effect in core.handle(event, now)] + core.wake(now)
-            self.said += [one.text for one in effects if isinstance(one, events.Note) and one.kind == "conflict"]
+            self.said += [
+                effect.text for effect in effects if isinstance(effect, events.Note) and effect.kind == "conflict"
+            ]
         return core.ports["lan0"].conflict(core.now)
 
 
@@ -61,13 +63,13 @@ def test_a_mac_that_answers_before_it_is_signed_is_no_alarm_and_no_evidence(watc
 
 
 def test_an_alarm_ends_when_its_mac_is_signed(watcher: Watcher) -> None:
-    assert watcher.run(SIGNS_WITHIN_S + 1, PEER_MAC, NEW)
+    assert watcher.run(MAC_SIGNING_TIMEOUT_S + 1, PEER_MAC, NEW)
     assert not watcher.run(0.1, NEW)
 
 
-def test_the_former_mac_is_another_devices_only_after_a_while(watcher: Watcher) -> None:
-    assert not watcher.run(FORMER_MAC_S - 1, NEW, PEER_MAC)
-    assert watcher.run(SIGNS_WITHIN_S + 2, NEW, PEER_MAC)
+def test_former_peer_mac_counts_as_a_conflict_only_after_a_grace_period(watcher: Watcher) -> None:
+    assert not watcher.run(FORMER_MAC_GRACE_S - 1, NEW, PEER_MAC)
+    assert watcher.run(MAC_SIGNING_TIMEOUT_S + 2, NEW, PEER_MAC)
 
 
 def test_the_new_mac_is_known_while_the_settings_differ(watcher: Watcher) -> None:
@@ -82,13 +84,13 @@ def test_a_mac_that_changed_while_this_gateway_was_off_is_no_alarm() -> None:
     assert not watcher.said
 
 
-def test_one_frame_of_a_guest_is_an_alarm_even_during_a_change(watcher: Watcher) -> None:
+def test_conflicting_guest_raises_an_alarm_during_a_mac_change(watcher: Watcher) -> None:
     watcher.run(0.1, PEER_MAC, NEW, GUEST)
-    assert watcher.run(SIGNS_WITHIN_S + 1, NEW, NEW)
+    assert watcher.run(MAC_SIGNING_TIMEOUT_S + 1, NEW, NEW)
     assert watcher.said == ["Another device (02:ee:ee:ee:ee:ee) uses 10.0.0.100 on lan0"]
 
 
-def test_many_macs_are_one_alarm_and_few_are_kept(watcher: Watcher) -> None:
+def test_many_conflicting_macs_raise_one_alarm_and_are_bounded(watcher: Watcher) -> None:
     assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
     assert len(watcher.said) == 1
     assert len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
@@ -96,6 +98,6 @@ def test_many_macs_are_one_alarm_and_few_are_kept(watcher: Watcher) -> None:
 
 def test_the_next_heartbeat_signs_the_new_mac() -> None:
     runtime = runtime_of(core_at(0.0))
-    runtime.netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
-    assert runtime._beat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW
+    runtime.handle_netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
+    assert runtime._build_heartbeat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW
     assert runtime.stale

@@ -1,4 +1,4 @@
-"""What the replicator's answers mean for the brain."""
+"""How the database worker's replies become events of the decision core."""
 
 from __future__ import annotations
 
@@ -38,25 +38,25 @@ class Link:
         return answers
 
     def answer(self, verb: str, term: Term | None, result: dict[str, Any] | None) -> None:
-        told = {"ok": False, "error": {"message": "no"}} if result is None else {"ok": True, "result": result}
-        self.answers.append({"id": 1, "verb": verb, "term": term and term.counter, **told})
+        outcome = {"ok": False, "error": {"message": "no"}} if result is None else {"ok": True, "result": result}
+        self.answers.append({"id": 1, "verb": verb, "term": term and term.counter, **outcome})
 
 
-def hand() -> tuple[DatabaseClient, Link]:
+def create_client() -> tuple[DatabaseClient, Link]:
     link = Link()
     return DatabaseClient(link), link
 
 
-def test_an_answer_is_of_the_term_that_asked() -> None:
-    database, link = hand()
+def test_reply_is_attributed_to_the_requesting_term() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": False})
     assert database.receive() == [events.DataPromoted(FIRST, True), events.SynchronousSet(False)]
 
 
-def test_an_answer_that_comes_in_a_later_term_says_nothing_of_it() -> None:
-    database, link = hand()
+def test_reply_of_an_earlier_term_is_ignored() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     database.demote()
     database.promote(SECOND, 2.0)
@@ -69,9 +69,9 @@ def test_an_answer_that_comes_in_a_later_term_says_nothing_of_it() -> None:
     assert database.receive() == [events.DataPromoted(SECOND, False, "no")]
 
 
-def test_a_right_that_was_kept_over_a_restart_is_told_once() -> None:
+def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
     """The promotion of the new agent may fail, or come too late: the next renewal finds that it may write."""
-    database, link = hand()
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, None)
     database.renew(FIRST, 2.0)
@@ -82,8 +82,8 @@ def test_a_right_that_was_kept_over_a_restart_is_told_once() -> None:
     assert database.receive() == [], "it is known"
 
 
-def test_the_commit_mode_is_asked_with_each_renewal_until_it_is_known() -> None:
-    database, link = hand()
+def test_commit_mode_is_requested_with_each_renewal_until_known() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, None)
@@ -95,8 +95,8 @@ def test_the_commit_mode_is_asked_with_each_renewal_until_it_is_known() -> None:
     assert link.sent == ["promote", "is_synchronous", "renew", "is_synchronous", "renew"]
 
 
-def test_a_test_commit_counts_only_while_the_term_may_write() -> None:
-    database, link = hand()
+def test_commit_event_counts_only_while_the_term_is_writable() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answers.append({"event": "commit", "waited": True})
@@ -107,7 +107,7 @@ def test_a_test_commit_counts_only_while_the_term_may_write() -> None:
 
 
 def test_an_initial_copy_ends_with_the_first_synchronous_commit() -> None:
-    database, link = hand()
+    database, link = create_client()
     link.answers += [
         {"event": "follower", "streaming": filled, "caught_up": filled, "filled": filled} for filled in (False, True)
     ]
@@ -119,9 +119,9 @@ def test_an_initial_copy_ends_with_the_first_synchronous_commit() -> None:
     assert database.follower["filled"]
 
 
-def test_a_right_is_kept_or_it_is_not() -> None:
-    database, link = hand()
-    database.keep(FIRST, 15.0)
+def test_lease_extension_result_is_reported() -> None:
+    database, link = create_client()
+    database.extend_lease(FIRST, 15.0)
     link.answer("keep", FIRST, {"kept": True})
     link.answer("keep", FIRST, {"kept": False})
     link.answer("keep", FIRST, None)

@@ -1,4 +1,4 @@
-"""Heartbeat datagrams: what is sent is what is heard, and nothing else gets in."""
+"""Heartbeat datagrams: encoding, authentication, replay protection and clone detection."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ beats = st.builds(
 
 
 @given(beats)
-def test_what_is_sent_is_what_is_heard(sent: Heartbeat) -> None:
+def test_heartbeat_round_trips(sent: Heartbeat) -> None:
     a = codec(A, B)
     b = codec(B, A)
     greet(a, b)
@@ -100,7 +100,7 @@ def test_what_is_sent_is_what_is_heard(sent: Heartbeat) -> None:
     assert heard.beat == sent
 
 
-def test_a_cause_that_only_a_later_version_knows_is_passed_over() -> None:
+def test_unknown_health_cause_is_ignored() -> None:
     a = codec(A, B)
     b = codec(B, A)
     greet(a, b)
@@ -111,7 +111,7 @@ def test_a_cause_that_only_a_later_version_knows_is_passed_over() -> None:
     assert heard.beat == replace(sent, causes=frozenset({known}))
 
 
-def test_an_echo_tells_when_what_it_answers_was_sent() -> None:
+def test_echo_gives_the_send_time_of_the_echoed_message() -> None:
     a = codec(A, B)
     b = codec(B, A)
     greet(a, b)
@@ -157,7 +157,7 @@ def test_a_datagram_counts_only_on_its_own_path() -> None:
     assert b.decode(a.encode(beat(), SYNC, 1.0), BACKUP, 1.0) is DropReason.STRANGER
 
 
-def test_identity_refusals() -> None:
+def test_datagram_with_a_wrong_identity_is_refused() -> None:
     a = codec(A, B)
     b = codec(B, A)
     greet(a, b)
@@ -170,7 +170,7 @@ def test_identity_refusals() -> None:
     assert b.decode(other_key.encode(beat(), SYNC, 1), SYNC, 1) is DropReason.UNKNOWN_KEY
 
 
-def test_two_keys_rotate() -> None:
+def test_both_keys_verify_during_a_rotation() -> None:
     both = Codec(b"c" * 8, B, A, {2: b"n" * 32, 1: b"k" * 32}, 2, b"i" * 8, Challenges())
     old = codec(A, B)
     old.keys[2] = b"n" * 32
@@ -178,7 +178,7 @@ def test_two_keys_rotate() -> None:
     assert isinstance(both.decode(old.encode(beat(), SYNC, 1), SYNC, 1), Received)
 
 
-def test_round_trip_is_told_without_the_peers_waiting_time() -> None:
+def test_round_trip_time_excludes_the_peers_delay() -> None:
     a = codec(A, B)
     b = codec(B, A)
     greet(a, b)
@@ -213,7 +213,7 @@ def test_hostile_bytes_change_nothing_but_a_counter() -> None:
     assert isinstance(b.decode(good, SYNC, 1.0), Received)
 
 
-def test_a_recording_on_one_path_keeps_no_other_path_from_proving_itself() -> None:
+def test_replay_on_one_path_does_not_block_the_challenge_on_another() -> None:
     a = codec(A, B)
     b = codec(B, A)
     recorded = codec(A, B, incarnation=3).encode(beat(), SYNC, 1.0)
@@ -225,22 +225,22 @@ def test_a_recording_on_one_path_keeps_no_other_path_from_proving_itself() -> No
 
 
 def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> Clone:
-    found = listener.decode(data, tag, 1.0)
-    assert isinstance(found, Clone)
-    return found
+    result = listener.decode(data, tag, 1.0)
+    assert isinstance(result, Clone)
+    return result
 
 
-def test_two_machines_with_one_identity_prove_each_other() -> None:
-    one = codec(A, B)
+def test_clones_detect_each_other() -> None:
+    original = codec(A, B)
     copy = codec(A, B, incarnation=2)
-    first = heard_clone(copy, one.encode(beat(), LAN, 1.0))
+    first = heard_clone(copy, original.encode(beat(), LAN, 1.0))
     assert not first.proven, "it may be a recording"
-    answer = heard_clone(one, copy.encode(beat(), LAN, 1.0, first.challenge))
+    answer = heard_clone(original, copy.encode(beat(), LAN, 1.0, first.challenge))
     assert answer.proven
-    assert heard_clone(copy, one.encode(beat(), LAN, 1.0, answer.challenge)).proven
+    assert heard_clone(copy, original.encode(beat(), LAN, 1.0, answer.challenge)).proven
 
 
-def test_a_recording_of_ourselves_proves_no_clone() -> None:
+def test_replay_of_own_heartbeats_proves_no_clone() -> None:
     """What was recorded of our own earlier run, and of a clone that has gone meanwhile, answers no challenge of now."""
     earlier = codec(A, B)
     peer = codec(B, A)
@@ -261,30 +261,30 @@ def test_a_recording_of_ourselves_proves_no_clone() -> None:
 
 
 def test_a_clone_is_proven_on_the_path_of_its_answer_only() -> None:
-    one = codec(A, B)
+    original = codec(A, B)
     copy = codec(A, B, incarnation=2)
-    challenge = heard_clone(copy, one.encode(beat(), LAN, 1.0)).challenge
-    assert not heard_clone(one, copy.encode(beat(), SYNC, 1.0, challenge)).proven
+    challenge = heard_clone(copy, original.encode(beat(), LAN, 1.0)).challenge
+    assert not heard_clone(original, copy.encode(beat(), SYNC, 1.0, challenge)).proven
 
 
-def test_a_proof_of_a_clone_keeps_the_peer_from_nothing() -> None:
-    one = codec(A, B)
+def test_clone_detection_does_not_disturb_the_peer() -> None:
+    original = codec(A, B)
     copy = codec(A, B, incarnation=2)
     peer = codec(B, A)
-    greet(one, peer)
-    challenge = heard_clone(copy, one.encode(beat(), LAN, 1.0)).challenge
-    assert heard_clone(one, copy.encode(beat(), LAN, 1.0, challenge)).proven
-    assert isinstance(one.decode(peer.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+    greet(original, peer)
+    challenge = heard_clone(copy, original.encode(beat(), LAN, 1.0)).challenge
+    assert heard_clone(original, copy.encode(beat(), LAN, 1.0, challenge)).proven
+    assert isinstance(original.decode(peer.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
     restarted = codec(B, A, incarnation=7)
-    greet(restarted, one)
-    assert isinstance(one.decode(restarted.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+    greet(restarted, original)
+    assert isinstance(original.decode(restarted.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
 
 
 @pytest.mark.parametrize(
     ("kind", "later_s", "stale"),
     [(MessageType.BEAT, 0.001, True), (MessageType.BEAT, 0.005, False), (MessageType.OFFER, 0.0, False)],
 )
-def test_a_message_that_comes_over_two_paths_is_news_once(kind: MessageType, later_s: float, stale: bool) -> None:
+def test_message_over_two_paths_is_fresh_only_once(kind: MessageType, later_s: float, stale: bool) -> None:
     a = codec(A, B)
     b = codec(B, A, 2)
     greet(a, b)

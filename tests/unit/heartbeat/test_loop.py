@@ -22,7 +22,7 @@ from flask_hsmx_cluster.heartbeat import loop as heartbeat_loop
 from flask_hsmx_cluster.heartbeat import topology
 from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.heartbeat.startup import TermMemory, stock_terms
+from flask_hsmx_cluster.heartbeat.startup import TermMemory, reserve_initial_terms
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def notes() -> list[tuple[Any, ...]]:
 
 @pytest.fixture
 def loop(notes: list[tuple[Any, ...]]) -> HeartbeatLoop:
-    writer: Any = SimpleNamespace(record=lambda *words: notes.append(words))
+    writer: Any = SimpleNamespace(record=lambda *arguments: notes.append(arguments))
     return HeartbeatLoop(writer, TermMemory(Path("/nowhere")), 5555)
 
 
@@ -62,34 +62,38 @@ def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_a_reference_is_asked_for_once_a_port_has_an_address_beside_it(
+def test_reference_is_probed_once_a_port_has_an_address_in_its_network(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch, there: bool
 ) -> None:
     """At boot DHCP may answer after the agent has begun."""
     direct(loop, monkeypatch)
     monkeypatch.setattr(heartbeat_loop, "ports_now", list)
-    monkeypatch.setattr(topology, "asked_of", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {})
+    monkeypatch.setattr(
+        topology, "reference_addresses", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {}
+    )
     membership: Any = SimpleNamespace(settings=None)
     loop._runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
-    loop._look_for_references(membership)
+    loop._check_reference_ports(membership)
     assert loop._runtime is not None
     assert loop._runtime.stale is there
 
 
 @pytest.mark.parametrize("renewed_at", [None, 1000.0])
-def test_a_change_does_not_bring_addresses_that_still_wait(loop: HeartbeatLoop, renewed_at: float | None) -> None:
+def test_settings_change_during_a_takeover_does_not_add_addresses_early(
+    loop: HeartbeatLoop, renewed_at: float | None
+) -> None:
     """A gateway that is becoming active waits for its data: a change of the settings meanwhile takes no addresses."""
     done: list[Any] = []
     lease = SimpleNamespace(addresses=[], routes=[])
     core = SimpleNamespace(role=Role.ACTIVE, renewed_at=renewed_at, term="its term")
     new: Any = SimpleNamespace(core=core, lease=lease, perform=done.extend, remember_term=done.append)
-    new.holds = lambda: NodeRuntime.holds(new)
+    new.holds_addresses = lambda: NodeRuntime.holds_addresses(new)
     new.reconcile = lambda: done.append("reconciled")
-    loop._carry_over(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
+    loop._migrate_addresses(SimpleNamespace(lease=lease), new)  # type: ignore[arg-type]
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
 
-def test_settings_that_cannot_be_applied_again_are_tried_until_they_can_and_told_once(
+def test_failed_reapply_is_retried_and_logged_once(
     loop: HeartbeatLoop, notes: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     direct(loop, monkeypatch)
@@ -114,7 +118,7 @@ def test_a_failed_failover_says_whether_the_addresses_were_released(
     direct(loop, monkeypatch)
     core = SimpleNamespace(active=SimpleNamespace(handover=None), role=role)
     failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
-    loop._runtime = SimpleNamespace(core=core, tell=lambda _: loop._handover_ended(failed))  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=core, tell=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
     with pytest.raises(RequestRefused) as refusal:
         loop.fail_over(force=False)
     assert remedy in refusal.value.remedy
@@ -124,28 +128,28 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     direct(loop, monkeypatch)
-    asked = threading.Event()
+    requested = threading.Event()
     active = SimpleNamespace(handover=None)
 
     def tell(_event: Any) -> None:
         active.handover = object()  # type: ignore[assignment]
-        asked.set()
+        requested.set()
 
     core = SimpleNamespace(active=active, plan=SimpleNamespace(peer_name="gw-b"))
     loop._runtime = SimpleNamespace(core=core, tell=tell)  # type: ignore[assignment]
     results: list[Any] = []
     first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
     first.start()
-    assert asked.wait(60)
+    assert requested.wait(60)
     with pytest.raises(RequestRefused, match="in progress"):
         loop._hand_over(HandoverReason.REQUEST)
-    loop._handover_ended(HandoverEnded(True, "done", 0.002))
+    loop._on_handover_ended(HandoverEnded(True, "done", 0.002))
     first.join(60)
     assert results == [{"took_ms": 2.0, "to": "gw-b"}]
 
 
-def test_a_full_disk_keeps_no_gateway_out_of_its_cluster() -> None:
-    """Rule 7: what cannot be written postpones nothing; the terms stay unlike those of other runs."""
+def test_full_disk_does_not_prevent_joining_the_cluster() -> None:
+    """Hard case ``gates``: what cannot be written postpones nothing; the terms stay unlike those of other runs."""
 
     class FullDisk:
         def __init__(self) -> None:
@@ -163,13 +167,14 @@ def test_a_full_disk_keeps_no_gateway_out_of_its_cluster() -> None:
 
     store = FullDisk()
     writer = StoreWriter(store)  # type: ignore[arg-type]
-    first, last = stock_terms(writer)
-    assert first > 40 and last == first - 1, "none of them counts as reserved"
+    first, last = reserve_initial_terms(writer)
+    assert first > 40, "none of them counts as reserved"
+    assert last == first - 1, "none of them counts as reserved"
     writer.close()
     assert store.events == ["terms_not_reserved"]
 
 
-def test_whoever_waits_for_a_role_is_told_before_the_disk_is_waited_for() -> None:
+def test_event_callback_runs_before_the_disk_write() -> None:
     order: list[str] = []
     store = SimpleNamespace(store_event=lambda kind, *_rest: order.append(f"written: {kind}"))
     writer = StoreWriter(store)  # type: ignore[arg-type]
@@ -180,8 +185,8 @@ def test_whoever_waits_for_a_role_is_told_before_the_disk_is_waited_for() -> Non
     assert order == ["written: passive", "told", "written: active"]
 
 
-def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.AGAIN_S", 0.02)
+def test_failed_durable_write_is_retried_until_it_succeeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.RETRY_INTERVAL_S", 0.02)
     tried = threading.Event()
     written = threading.Event()
     full = [True]
@@ -210,8 +215,8 @@ def test_what_must_be_on_disk_is_written_again_until_it_is(monkeypatch: pytest.M
     assert order in (["the term", "terms"], ["the term before", "the term", "terms"])
 
 
-def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.AGAIN_S", 0.02)
+def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.RETRY_INTERVAL_S", 0.02)
     written = threading.Event()
     tries = []
 
@@ -234,23 +239,23 @@ def test_what_must_be_on_disk_is_written_again_however_many_events_come(monkeypa
     writer.close()
 
 
-def test_a_child_that_is_started_again_is_heard_although_it_has_the_descriptor_of_the_one_before(
+def test_restarted_worker_is_read_although_its_descriptor_is_reused(
     loop: HeartbeatLoop,
 ) -> None:
     ours, theirs = socket.socketpair()
     loop.services.fileno = ours.fileno  # type: ignore[method-assign]
-    loop._listen_to_children()
-    loop._listen_to_children()
+    loop._listen_to_workers()
+    loop._listen_to_workers()
     number = ours.detach()
     again, far = socket.socketpair()
     os.dup2(again.fileno(), number)  # closes the one before, which leaves the poll unnoticed
     again.close()
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
-    loop._listen_to_children()
+    loop._listen_to_workers()
     far.send(b"x")
     assert loop._selector.wait(60) == [loop._readers[loop.services]]
-    for one in (theirs, far):
-        one.close()
+    for connection in (theirs, far):
+        connection.close()
     os.close(number)
 
 

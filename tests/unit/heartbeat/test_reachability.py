@@ -32,7 +32,7 @@ class Gateway:
         runtime.requests.route_to = lambda to, source=b"": self.route(to) if to[0] == 10 else self.default
         self.default = KernelRoute(9)
         self.diverted = False
-        runtime.tell = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
+        runtime.dispatch = lambda report: self.core.health.report(report.cause, report.bad, 0.0)
         self.route = lambda guest: KernelRoute(2)
         self.answering = True
         self.forwards = True
@@ -44,12 +44,12 @@ class Gateway:
         self.reachability = Reachability(Pinger(lambda: wire))
         self.be(Role.PASSIVE, holds=True)
 
-    def be(self, role, **told):
+    def be(self, role, **fields):
         core = self.core
         core.role = role
         core.renewed_at = 0.0
         core.peer_at = 0.0
-        ports = (PortReport(PEER_MAC, **told),)
+        ports = (PortReport(PEER_MAC, **fields),)
         core.peer = Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, "b"), revision=core.plan.revision, ports=ports)
 
     def tick(self, seconds):
@@ -66,16 +66,16 @@ def gateway(monkeypatch):
     return gateway
 
 
-def test_an_address_is_mute_after_five_questions_and_until_it_answers(gateway):
-    seen = []
+def test_address_is_unreachable_after_five_lost_pings_until_it_answers(gateway):
+    history = []
     for gateway.answering, seconds in ((True, 2), (False, 4), (False, 1), (True, 1)):
         gateway.tick(seconds)
-        seen.append((gateway.port.replies, gateway.port.mute))
-    assert seen == [(True, False), (False, False), (False, True), (True, False)]
+        history.append((gateway.port.replies, gateway.port.mute))
+    assert history == [(True, False), (False, False), (False, True), (True, False)]
 
 
 @pytest.mark.parametrize(("calm_s", "misses"), [(1, 10), (reachability.LOSSY_TICKS, 5)])
-def test_a_stray_miss_doubles_the_questions_for_a_while(gateway, calm_s, misses):
+def test_single_lost_ping_doubles_the_required_misses_for_a_while(gateway, calm_s, misses):
     """With 20 % loss, five pings in a row are lost every few hours."""
     for gateway.answering, seconds in ((True, 2), (False, 1), (True, calm_s), (False, misses - 1)):
         gateway.tick(seconds)
@@ -84,14 +84,14 @@ def test_a_stray_miss_doubles_the_questions_for_a_while(gateway, calm_s, misses)
     assert gateway.port.mute
 
 
-def test_an_address_that_never_answered_is_not_mute_and_is_seldom_asked(gateway):
+def test_address_that_never_answered_is_no_fault_and_is_pinged_rarely(gateway):
     gateway.answering = False
     gateway.tick(60)
     assert not gateway.port.mute
     assert len(gateway.asked) == 4
 
 
-def test_an_address_that_answered_here_has_to_answer_on_the_other_gateway(gateway):
+def test_address_that_answered_here_must_also_answer_on_the_peer(gateway):
     gateway.answering = False
     gateway.be(Role.ACTIVE, replies=True)
     gateway.tick(1)
@@ -101,7 +101,7 @@ def test_an_address_that_answered_here_has_to_answer_on_the_other_gateway(gatewa
 
 
 @pytest.mark.parametrize("lacks", ["own address", "ARP", "carrier"])
-def test_who_cannot_ask_says_nothing(gateway, lacks):
+def test_unsent_pings_report_no_fault(gateway, lacks):
     gateway.tick(2)
     gateway.answering = False
     evidence = gateway.core.ports["lan0"]
@@ -121,7 +121,7 @@ def test_who_cannot_ask_says_nothing(gateway, lacks):
         (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),  # a part of the network lies elsewhere
     ],
 )
-def test_a_wrong_route_counts_when_it_is_seen_again(gateway, route, said):
+def test_wrong_route_is_a_fault_when_seen_twice(gateway, route, said):
     gateway.be(Role.ACTIVE)
     gateway.route = route
     assert not gateway.tick(1)
@@ -142,7 +142,7 @@ def test_a_passive_gateway_forgets_a_wrong_route_once_its_cause_is_gone(gateway,
     assert bool(gateway.tick(2)) != cause_was_seen
 
 
-def test_a_second_port_in_the_same_network_moves_nothing(gateway):
+def test_second_port_in_the_same_network_causes_no_failover(gateway):
     gateway.be(Role.ACTIVE)
     gateway.runtime.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = lambda guest: KernelRoute(3)
@@ -150,25 +150,25 @@ def test_a_second_port_in_the_same_network_moves_nothing(gateway):
     assert not gateway.core.health.causes
 
 
-def test_the_cause_is_shown_until_the_gateway_serves_again(gateway):
+def test_routing_fault_is_shown_until_the_gateway_serves_again(gateway):
     gateway.be(Role.ACTIVE, mute=True)
     assert gateway.tick(1).startswith("A shared address on lan0 answers ARP, but")
     gateway.be(Role.PASSIVE, holds=True)
     assert gateway.tick(60).startswith("Found while this gateway was active: A shared")
-    assert gateway.core.health.recovering(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
+    assert gateway.core.health.is_recovering(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
     gateway.be(Role.ACTIVE)
     assert not gateway.tick(1)
 
 
-def test_forwarding_counts_where_it_was_on(gateway):
+def test_disabled_forwarding_is_a_fault_only_if_it_was_enabled(gateway):
     gateway.be(Role.ACTIVE)
-    seen = []
+    history = []
     for gateway.forwards in (False, True, False, True):
-        seen.append("does not forward" in gateway.tick(2))
-    assert seen == [False, False, True, False]
+        history.append("does not forward" in gateway.tick(2))
+    assert history == [False, False, True, False]
 
 
-def test_a_passive_gateway_that_does_not_forward_as_the_other_one_does_is_warned(gateway):
+def test_passive_gateway_warns_if_only_the_peer_forwards(gateway):
     gateway.forwards = False
     gateway.core.peer = replace(gateway.core.peer, forwards=True)
     assert "does not forward" in gateway.tick(2)
@@ -197,7 +197,7 @@ def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, seve
     assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
 
 
-def test_the_uplink_may_be_closed(gateway):
+def test_uplink_port_may_drop_pings(gateway):
     gateway.default = KernelRoute(2)
     gateway.be(Role.ACTIVE)
     gateway.tick(1)
@@ -207,26 +207,26 @@ def test_the_uplink_may_be_closed(gateway):
 
 def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
     own = gateway.runtime.reconciler.own
-    seen = []
+    history = []
     for gateway.runtime.reconciler.own in (own, [], own):
-        seen.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
-    assert seen == [False, True, False]
+        history.append("lost its own address in 10.0.0.0/24" in gateway.tick(3))
+    assert history == [False, True, False]
 
 
-def test_a_bridge_counts_on_the_passive_gateway_too_and_only_under_shared_addresses(gateway):
+def test_bridged_port_with_shared_addresses_is_a_fault_in_both_roles(gateway):
     gateway.runtime.enslaved = {"lan0": "bridge", "sync0": "bond"}
     assert gateway.tick(1) == "Interface lan0 is part of a bridge, so guests cannot reach its addresses."
     assert gateway.core.health.causes == {Cause(CauseKind.ENSLAVED)}
 
 
-def test_a_port_beyond_the_heartbeats_counts_while_it_has_no_carrier(gateway):
+def test_unwatched_port_without_carrier_is_a_fault(gateway):
     gateway.core.plan = replace(gateway.core.plan, further_ports=("lan8", "lan9"))
     gateway.runtime.with_carrier = {"lan8"}
     assert gateway.tick(1) == "Interface lan9 has no carrier."
     assert gateway.core.health.causes == {Cause(CauseKind.NO_CARRIER, 2)}
     gateway.runtime.with_carrier.add("lan9")
     assert not gateway.tick(1)
-    assert gateway.core.health.recovering(Cause(CauseKind.NO_CARRIER, 2))
+    assert gateway.core.health.is_recovering(Cause(CauseKind.NO_CARRIER, 2))
 
 
 def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
@@ -241,7 +241,7 @@ def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
 
 
 @pytest.mark.parametrize(("guest", "moves"), [("10.0.0.200", True), ("10.0.0.7", False)])
-def test_a_new_network_inside_a_shared_one_moves_the_role_if_guests_are_there(gateway, guest, moves):
+def test_overlapping_network_causes_a_failover_if_it_hides_guests(gateway, guest, moves):
     gateway.be(Role.ACTIVE)
     gateway.tick(1)
     reconciler = gateway.runtime.reconciler

@@ -1,4 +1,4 @@
-"""Router advertisements: their bytes, when they are sent, and who says a last word."""
+"""Router advertisements: their encoding, their timing, and when the router is withdrawn."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from scapy.layers.inet6 import (
 from flask_hsmx_cluster.decision.model import NEVER
 from flask_hsmx_cluster.heartbeat import router_advertiser, topology
 from flask_hsmx_cluster.heartbeat.router_advertiser import (
-    ANSWER_WITHIN_S,
-    APART_S,
-    AT_ONCE,
-    FIRST,
     FIRST_INTERVAL_S,
-    MAX_S,
-    MIN_S,
+    INITIAL_COUNT,
+    MAX_ANSWER_DELAY_S,
+    MAX_INTERVAL_S,
+    MIN_GAP_S,
+    MIN_INTERVAL_S,
     OTHERS_KEPT,
+    PORTS_PER_TURN,
     AdvertisedPort,
     Advertiser,
 )
@@ -50,7 +50,7 @@ from tests.unit.settings.test_rules import GOOD
 MAC = bytes.fromhex("020000000001")
 GUESTS = IPv6Network("2001:db8:5::/64")
 STAFF = IPv6Network("2001:db8:6::/64")
-TOLD = Advertisement((Prefix(GUESTS, True),), dns=(IPv6Address("2001:db8:5::1"),))
+ADVERTISEMENT = Advertisement((Prefix(GUESTS, True),), dns=(IPv6Address("2001:db8:5::1"),))
 SOURCE = IPv6Address("fe80::5")
 
 
@@ -77,14 +77,14 @@ class Wire:
     def send(self, message: bytes, source: IPv6Address, index: int) -> str:
         assert source == SOURCE
         if not self.problem:
-            found = ICMPv6ND_RA(message)
+            packet = ICMPv6ND_RA(message)
             prefixes = {}
-            option = found.payload
+            option = packet.payload
             while option:
                 if isinstance(option, ICMPv6NDOptPrefixInfo):
                     prefixes[option.prefix] = option.preferredlifetime
                 option = option.payload
-            self.sent.append((index, found.routerlifetime, prefixes))
+            self.sent.append((index, packet.routerlifetime, prefixes))
         return self.problem
 
     def receive(self) -> list[Solicitation | OtherRouter]:
@@ -93,7 +93,7 @@ class Wire:
         return heard
 
 
-def port(index: int = 2, told: Advertisement = TOLD) -> AdvertisedPort:
+def port(index: int = 2, told: Advertisement = ADVERTISEMENT) -> AdvertisedPort:
     return AdvertisedPort(told, SOURCE, index, f"lan{index}", index, MAC)
 
 
@@ -117,23 +117,23 @@ def run(advertiser: Advertiser, now: float, until: float) -> list[float]:
 # Bytes
 
 
-def test_an_advertisement_is_what_another_parser_reads() -> None:
-    told = Advertisement(
+def test_advertisement_parses_in_scapy() -> None:
+    advertisement = Advertisement(
         (Prefix(GUESTS, True), Prefix(IPv6Network("2001:db8:7::/56"), False), Prefix(STAFF, True, ended=True)),
         managed=True,
         other=True,
         dns=(IPv6Address("2001:db8:5::1"), IPv6Address("2001:db8:5::2")),
     )
-    found = ICMPv6ND_RA(encode(told, MAC, ROUTER_LIFETIME_S))
-    assert (found.type, found.code, found.chlim, found.M, found.O) == (134, 0, 64, 1, 1)
-    assert (found.routerlifetime, found.reachabletime, found.retranstimer) == (ROUTER_LIFETIME_S, 0, 0)
-    assert found[ICMPv6NDOptSrcLLAddr].lladdr == MAC.hex(":")
-    first = found[ICMPv6NDOptPrefixInfo]
+    packet = ICMPv6ND_RA(encode(advertisement, MAC, ROUTER_LIFETIME_S))
+    assert (packet.type, packet.code, packet.chlim, packet.M, packet.O) == (134, 0, 64, 1, 1)
+    assert (packet.routerlifetime, packet.reachabletime, packet.retranstimer) == (ROUTER_LIFETIME_S, 0, 0)
+    assert packet[ICMPv6NDOptSrcLLAddr].lladdr == MAC.hex(":")
+    first = packet[ICMPv6NDOptPrefixInfo]
     second = first.payload
     third = second.payload
     assert [
-        (one.prefix, one.prefixlen, one.L, one.A, one.validlifetime, one.preferredlifetime)
-        for one in (first, second, third)
+        (option.prefix, option.prefixlen, option.L, option.A, option.validlifetime, option.preferredlifetime)
+        for option in (first, second, third)
     ] == [
         ("2001:db8:5::", 64, 1, 1, VALID_S, PREFERRED_S),
         ("2001:db8:7::", 56, 1, 0, VALID_S, PREFERRED_S),
@@ -145,28 +145,30 @@ def test_an_advertisement_is_what_another_parser_reads() -> None:
     assert not servers.payload
 
 
-def test_the_largest_one_fits_into_a_packet() -> None:
+def test_largest_advertisement_fits_into_one_packet() -> None:
     networks = [IPv6Network((at << 64, 64)) for at in range(32)]
     dns = tuple(IPv6Address(at) for at in range(1, 17))
-    assert len(encode(Advertisement(tuple(Prefix(one, True) for one in networks), dns=dns), MAC, 0)) <= 1500 - 40
+    assert (
+        len(encode(Advertisement(tuple(Prefix(network, True) for network in networks), dns=dns), MAC, 0)) <= 1500 - 40
+    )
 
 
-def test_a_ports_router_is_the_same_on_both_gateways_and_another_one_elsewhere() -> None:
-    one = virtual_link_local("cluster", "lan0")
-    assert one == virtual_link_local("cluster", "lan0")
-    assert one.ip.is_link_local
-    assert one.network.prefixlen == 64
-    assert len({one, virtual_link_local("cluster", "lan1"), virtual_link_local("another", "lan0")}) == 3
+def test_link_local_address_is_unique_per_cluster_and_port() -> None:
+    address = virtual_link_local("cluster", "lan0")
+    assert address == virtual_link_local("cluster", "lan0")
+    assert address.ip.is_link_local
+    assert address.network.prefixlen == 64
+    assert len({address, virtual_link_local("cluster", "lan1"), virtual_link_local("another", "lan0")}) == 3
 
 
 @given(st.binary(max_size=64))
-def test_whatever_comes_in_is_understood_or_left_out(data: bytes) -> None:
+def test_arbitrary_input_is_parsed_or_ignored(data: bytes) -> None:
     parse(data, "fe80::9", 2)
     parse(bytes((134, 0)) + data, "fe80::9", 2)
 
 
-def test_no_router_speaks_from_elsewhere() -> None:
-    message = encode(TOLD, MAC, 600)
+def test_advertisement_from_a_non_link_local_source_is_ignored() -> None:
+    message = encode(ADVERTISEMENT, MAC, 600)
     assert parse(message, "fe80::9", 2) == OtherRouter(2, "fe80::9", 600)
     assert parse(message, "2001:db8::9", 2) is None
     assert parse(message[:15], "fe80::9", 2) is None
@@ -176,7 +178,7 @@ def test_no_router_speaks_from_elsewhere() -> None:
 # From settings
 
 
-def test_networks_of_a_port_are_told_in_one() -> None:
+def test_networks_of_a_port_share_one_advertisement() -> None:
     networks = (
         Network(ip_interface("2001:db8:5::1/64"), "lan0", advertise="slaac", dns=ip_address("2001:db8:5::1")),
         Network(ip_interface("2001:db8:6::1/64"), "lan0", advertise="dhcp", dns=ip_address("2001:db8:5::1")),
@@ -191,7 +193,9 @@ def test_networks_of_a_port_are_told_in_one() -> None:
         ),
         "lan1": Advertisement((Prefix(IPv6Network("2001:db8:7::/64"), True),), other=True),
     }
-    link_local = {one.port: one.address for one in topology.shared_of(settings) if one.address.is_link_local}
+    link_local = {
+        planned.port: planned.address for planned in topology.shared_of(settings) if planned.address.is_link_local
+    }
     assert link_local == {name: virtual_link_local(GOOD.cluster_id, name) for name in ("lan0", "lan1", "lan2")}
     assert all(not one.address.is_link_local for some in topology.watched_of(settings).values() for one in some)
 
@@ -205,31 +209,31 @@ def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(for
     assert wire.listens == [2]
     assert advertiser.due == NEVER
     advertiser.start(1000.0)
-    times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_S)
-    assert times[:FIRST] == [1000.0 + at * FIRST_INTERVAL_S for at in range(FIRST)]
-    gaps = [later - one for one, later in zip(times[FIRST - 1 :], times[FIRST:], strict=False)]
+    times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_INTERVAL_S)
+    assert times[:INITIAL_COUNT] == [1000.0 + at * FIRST_INTERVAL_S for at in range(INITIAL_COUNT)]
+    gaps = [later - earlier for earlier, later in zip(times[INITIAL_COUNT - 1 :], times[INITIAL_COUNT:], strict=False)]
     assert gaps
-    assert all(MIN_S <= gap <= MAX_S for gap in gaps)
+    assert all(MIN_INTERVAL_S <= gap <= MAX_INTERVAL_S for gap in gaps)
     assert wire.sent == [(2, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})] * len(times)
-    assert ROUTER_LIFETIME_S >= 3 * MAX_S, "two that are lost take no router away"
+    assert ROUTER_LIFETIME_S >= 3 * MAX_INTERVAL_S, "two that are lost take no router away"
 
 
 @pytest.mark.parametrize("after", [0.0, 1.0, 2.9, 100.0])
-def test_guests_who_ask_are_answered_soon_and_not_too_often(forwarding: SimpleNamespace, after: float) -> None:
+def test_solicitations_are_answered_soon_and_rate_limited(forwarding: SimpleNamespace, after: float) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port(), "lan3": port(3)}, wire)
     advertiser.start(1000.0)
-    last = run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_INTERVAL_S)[-1]
+    last = run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S)[-1]
     wire.sent.clear()
     for at in range(50):  # a whole school class
         wire.heard = [Solicitation(2), Solicitation(9)]
         advertiser.receive(last + after + at / 1000)
-    (answered,) = run(advertiser, last + after, last + after + MIN_S / 2)
+    (answered,) = run(advertiser, last + after, last + after + MIN_INTERVAL_S / 2)
     assert [index for index, _lifetime, _networks in wire.sent] == [2]
-    assert max(after, APART_S) <= answered - last <= max(after + 0.05 + ANSWER_WITHIN_S, APART_S)
+    assert max(after, MIN_GAP_S) <= answered - last <= max(after + 0.05 + MAX_ANSWER_DELAY_S, MIN_GAP_S)
 
 
-def test_a_passive_gateway_answers_nobody(forwarding: SimpleNamespace) -> None:
+def test_passive_gateway_ignores_solicitations(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
     wire.heard = [Solicitation(2)]
@@ -245,18 +249,18 @@ def test_a_passive_gateway_answers_nobody(forwarding: SimpleNamespace) -> None:
     assert advertiser.due == NEVER
 
 
-def test_many_ports_take_several_turns(forwarding: SimpleNamespace) -> None:
+def test_many_ports_are_served_over_several_loop_turns(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({f"lan{at}": port(at) for at in range(100)}, wire)
     advertiser.start(1000.0)
     advertiser.step(1000.0)
-    assert len(wire.sent) == AT_ONCE
+    assert len(wire.sent) == PORTS_PER_TURN
     assert advertiser.due == 1000.0
     run(advertiser, 1000.0, 1001.0)
     assert [index for index, *_rest in wire.sent] == list(range(100))
 
 
-def test_a_gateway_that_does_not_forward_is_no_router(forwarding: SimpleNamespace) -> None:
+def test_router_lifetime_is_zero_without_forwarding(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
     forwarding.on = False
@@ -267,51 +271,51 @@ def test_a_gateway_that_does_not_forward_is_no_router(forwarding: SimpleNamespac
     assert [lifetime for _index, lifetime, _networks in wire.sent] == [0, ROUTER_LIFETIME_S]
 
 
-def test_what_the_kernel_refuses_is_tried_again_and_told(forwarding: SimpleNamespace) -> None:
+def test_failed_send_is_retried_and_raises_an_alarm(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
     wire.problem = "Network is down"
     advertiser.start(1000.0)
     advertiser.step(1000.0)
-    assert advertiser.due == 1000.0 + APART_S
-    assert [one.key for one in advertiser.alarms(1001.0)] == ["advertise_lan2"]
-    assert advertiser.as_dicts(1001.0)[0]["last_s"] is None
+    assert advertiser.due == 1000.0 + MIN_GAP_S
+    assert [alarm.key for alarm in advertiser.alarms(1001.0)] == ["advertise_lan2"]
+    assert advertiser.status(1001.0)[0]["last_s"] is None
     wire.problem = ""
-    advertiser.step(1000.0 + APART_S)
+    advertiser.step(1000.0 + MIN_GAP_S)
     assert not list(advertiser.alarms(1004.0))
-    (told,) = advertiser.as_dicts(1005.0)
-    assert (told["since_s"], told["last_s"], told["networks"]) == (2.0, 2.0, ["2001:db8:5::/64"])
+    (reported,) = advertiser.status(1005.0)
+    assert (reported["since_s"], reported["last_s"], reported["networks"]) == (2.0, 2.0, ["2001:db8:5::/64"])
 
 
 # The last word
 
 
 def active(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
-    advertiser = Advertiser({one.device: one for one in ports}, wire)
+    advertiser = Advertiser({name.device: name for name in ports}, wire)
     advertiser.start(1000.0)
-    run(advertiser, 1000.0, 1000.0 + FIRST * FIRST_INTERVAL_S)
+    run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S)
     wire.sent.clear()
     return advertiser
 
 
-def test_a_role_that_is_passed_on_takes_no_router_away(forwarding: SimpleNamespace) -> None:
+def test_handover_does_not_withdraw_the_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = active(wire, port())
     advertiser.stop()
-    advertiser.take_leave()
+    advertiser.withdraw_router()
     assert not wire.sent
 
 
-def test_who_ends_with_nobody_to_follow_takes_leave_and_ends_no_network(forwarding: SimpleNamespace) -> None:
+def test_shutdown_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = active(wire, port(), port(3))
-    advertiser.take_leave()
+    advertiser.withdraw_router()
     assert wire.sent == [(2, 0, {}), (3, 0, {})]
     assert advertiser.due == NEVER
 
 
 @pytest.mark.parametrize(("heard_s", "leaves"), [(None, True), (0.3, False), (30.0, True)])
-def test_a_gateway_that_ends_asks_whether_the_other_one_is_there(
+def test_shutdown_withdraws_the_router_only_if_the_peer_is_silent(
     forwarding: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, heard_s: float | None, leaves: bool
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", lambda: 2000.0)
@@ -320,46 +324,46 @@ def test_a_gateway_that_ends_asks_whether_the_other_one_is_there(
     runtime = runtime_of(core)
     runtime.advertiser = active(wire, port())
     core.peer_at = None if heard_s is None else 2000.0 - heard_s
-    runtime.take_leave()
+    runtime.withdraw_router_if_alone()
     assert bool(wire.sent) is leaves
 
 
-def test_changed_settings_take_leave_of_what_is_gone_only(forwarding: SimpleNamespace) -> None:
+def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    both = replace(TOLD, prefixes=(*TOLD.prefixes, Prefix(STAFF, True)))
+    both = replace(ADVERTISEMENT, prefixes=(*ADVERTISEMENT.prefixes, Prefix(STAFF, True)))
     former = active(wire, port(2), port(3), port(4, both))
-    now = 1000.0 + FIRST * FIRST_INTERVAL_S
+    now = 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S
     last_words = wire.sent
     wire = Wire()
     advertiser = Advertiser({"lan2": port(2), "lan4": port(4), "lan5": port(5)}, wire)
-    advertiser.succeed(former, now)
+    advertiser.continue_from(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
-    run(advertiser, now, now + FIRST * FIRST_INTERVAL_S)
+    run(advertiser, now, now + INITIAL_COUNT * FIRST_INTERVAL_S)
     lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S, "2001:db8:6::": 0})
     lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})
-    assert sorted(wire.sent, key=str) == [lan4] * FIRST + [lan5] * FIRST, "lan2 goes on as it was"
+    assert sorted(wire.sent, key=str) == [lan4] * INITIAL_COUNT + [lan5] * INITIAL_COUNT, "lan2 goes on as it was"
     wire.sent.clear()
-    run(advertiser, now, now + 2 * MAX_S)
+    run(advertiser, now, now + 2 * MAX_INTERVAL_S)
     assert {str(networks) for index, _lifetime, networks in wire.sent if index == 4} == {str(lan5[2])}, "told"
 
 
-def test_the_last_advertised_network_that_goes_is_taken_leave_of(forwarding: SimpleNamespace) -> None:
+def test_removing_the_last_network_withdraws_the_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    Advertiser({}, None).succeed(active(wire, port()), 1100.0)
+    Advertiser({}, None).continue_from(active(wire, port()), 1100.0)
     assert wire.sent == [(2, 0, {"2001:db8:5::": 0})]
 
 
-def test_a_passive_gateways_changed_settings_say_nothing(forwarding: SimpleNamespace) -> None:
+def test_settings_change_on_a_passive_gateway_sends_nothing(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({}, wire)
-    advertiser.succeed(Advertiser({"lan2": port()}, wire), 1000.0)
+    advertiser.continue_from(Advertiser({"lan2": port()}, wire), 1000.0)
     assert not wire.sent
 
 
 # Other routers
 
 
-def test_another_router_is_told_until_it_falls_silent(forwarding: SimpleNamespace) -> None:
+def test_other_router_raises_an_alarm_until_it_expires(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": port()}, wire)
 
@@ -368,7 +372,7 @@ def test_another_router_is_told_until_it_falls_silent(forwarding: SimpleNamespac
         advertiser.receive(now)
 
     def keys(now: float) -> list[str]:
-        return [one.key for one in advertiser.alarms(now)]
+        return [alarm.key for alarm in advertiser.alarms(now)]
 
     hear(str(SOURCE), 600, 1000.0)
     assert not keys(1000.0), "the other gateway"
@@ -376,11 +380,12 @@ def test_another_router_is_told_until_it_falls_silent(forwarding: SimpleNamespac
     assert keys(1000.0) == ["other_router_lan2"]
     assert not keys(1601.0)
     hear("fe80::9", 9000, 2000.0)
-    assert keys(3000.0) and not keys(4000.0), "however long it says"
+    assert keys(3000.0), "however long it says"
+    assert not keys(4000.0), "however long it says"
     hear("fe80::9", 600, 5000.0)
     hear("fe80::9", 0, 5001.0)
     assert not keys(5001.0)
     for at in range(1000):
         hear(f"fe80::1:{at:x}", 600, 6000.0)
-    told: Any = advertiser.as_dicts(6000.0)[0]["other_routers"]
-    assert len(told) == OTHERS_KEPT
+    other_routers: Any = advertiser.status(6000.0)[0]["other_routers"]
+    assert len(other_routers) == OTHERS_KEPT

@@ -1,4 +1,4 @@
-"""A session between the core and the kernel: what the kernel says, references, probes; without sockets."""
+"""The runtime between the core and the kernel, without sockets: kernel events, references and probes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
 from flask_hsmx_cluster.heartbeat import announcements, transport
-from flask_hsmx_cluster.heartbeat.announcements import Announcer, FrameBook, PortFrames
+from flask_hsmx_cluster.heartbeat.announcements import Announcer, FrameCache, PortFrames
 from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, path_tag
-from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S, NodeRuntime, WatchedPort, udp_paths
+from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, udp_paths
 from flask_hsmx_cluster.heartbeat.topology import UdpPlan
 from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds
 from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
@@ -72,12 +72,12 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         keys=frozenset(),
         refused={},
         release=lambda: None,
-        record=lambda *words: None,
+        record=lambda *arguments: None,
         do=lambda job: None,
-        keep=lambda *words: None,
+        keep=lambda *arguments: None,
         reserved=0,
         addresses=[],
-        encode=lambda *words: b"",
+        encode=lambda *arguments: b"",
         remember=lambda term: None,
         forget=lambda: None,
         settings=SimpleNamespace(cluster_id="cluster"),
@@ -114,19 +114,19 @@ def tick(runtime: NodeRuntime, clock: Clock, seconds: int) -> None:
         runtime.slow_tick(clock.now)
 
 
-def test_changed_settings_do_not_make_an_answering_reference_ill_health(clock: Clock) -> None:
+def test_settings_change_does_not_mark_an_answering_reference_as_failed(clock: Clock) -> None:
     """A session that is installed later than the core began has heard no reference yet: it asks first."""
     core = core_at(clock.now)
     clock.now += 100
     runtime = runtime_of(core, frozenset({"10.0.0.254"}))
     runtime.set_frames(frames(1))
-    tick(runtime, clock, int(REFERENCE_FRESH_S) - 1)
+    tick(runtime, clock, int(REFERENCE_TIMEOUT_S) - 1)
     assert NO_REFERENCE not in core.health.causes
     tick(runtime, clock, 3)
     assert NO_REFERENCE in core.health.causes, "twelve seconds without an answer are"
 
 
-def test_a_reference_that_was_taken_out_of_the_settings_is_missed_no_more(clock: Clock) -> None:
+def test_removed_reference_is_no_longer_a_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     core.health.report(NO_REFERENCE, True, clock.now)
     runtime = runtime_of(core)
@@ -139,7 +139,7 @@ WAN = b"\2\0\0\0\0\3"
 ROUTER = "203.0.113.254"
 
 
-def test_a_reference_on_a_port_without_shared_addresses_is_asked_for_there(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reference_is_probed_on_a_port_without_shared_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     """The upstream router: towards it a gateway has its own address only, be it from DHCP."""
     built = Frames((), b"probe")
     monkeypatch.setattr(announcements, "build_frames", lambda requests: [built for _ in requests])
@@ -149,40 +149,41 @@ def test_a_reference_on_a_port_without_shared_addresses_is_asked_for_there(monke
         name: Port(name, 2, WAN.hex(":"), "ethernet", 1500, True, (HeldAddress(ip_interface(address), 3600),))
         for name, address in {"lan0": "10.0.0.1/24", "sync0": "10.9.0.1/24", "wan0": "203.0.113.1/24"}.items()
     }
-    found = FrameBook().build(membership, ports)
-    assert {name: len(one.references) for name, one in found.items()} == {"lan0": 0, "wan0": 1}
-    assert not found["wan0"].addresses
-    assert not found["wan0"].probes
+    by_port = FrameCache().build(membership, ports)
+    assert {name: len(port_frames.references) for name, port_frames in by_port.items()} == {"lan0": 0, "wan0": 1}
+    assert not by_port["wan0"].addresses
+    assert not by_port["wan0"].probes
 
 
-def test_a_dead_upstream_router_is_ill_health(clock: Clock) -> None:
+def test_dead_upstream_router_is_a_health_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     answers = [[AddressClaim(WAN, ROUTER)]]
-    asked = []
+    probes = []
     runtime = runtime_of(core, frozenset({ROUTER}))
     wire: Any = SimpleNamespace(
-        receive=lambda: answers.pop() if answers else [], send=lambda frame: asked.append(frame) is None
+        receive=lambda: answers.pop() if answers else [], send=lambda frame: probes.append(frame) is None
     )
-    runtime.asking = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
+    runtime.reference_ports = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
     runtime.set_frames({**frames(), "wan0": PortFrames(references=[b"who has it?"])})
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
         tick(runtime, clock, 1)
     assert NO_REFERENCE not in core.health.causes
-    assert len(asked) == 20
-    tick(runtime, clock, int(REFERENCE_FRESH_S) + 1)
+    assert len(probes) == 20
+    tick(runtime, clock, int(REFERENCE_TIMEOUT_S) + 1)
     assert NO_REFERENCE in core.health.causes
 
 
-def test_a_gateway_without_an_address_beside_any_reference_is_in_ill_health(clock: Clock) -> None:
+def test_reference_outside_all_own_networks_is_a_health_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     runtime = runtime_of(core, frozenset({ROUTER}))
     tick(runtime, clock, 20)
-    assert NO_REFERENCE not in core.health.causes and not runtime.unasked, "the questions are not built yet"
+    assert NO_REFERENCE not in core.health.causes, "the questions are not built yet"
+    assert not runtime.references_unprobed, "the questions are not built yet"
     runtime.set_frames(frames())
     tick(runtime, clock, 1)
     assert NO_REFERENCE in core.health.causes
-    assert runtime.unasked
+    assert runtime.references_unprobed
 
 
 def link(index: int, flags: int, family: int = 0) -> memoryview:
@@ -192,12 +193,12 @@ def link(index: int, flags: int, family: int = 0) -> memoryview:
 def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> None:
     core = core_at(clock.now)
     runtime = runtime_of(core)
-    runtime.netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
+    runtime.handle_netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
     assert core.ports["lan0"].carrier
-    runtime.netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
+    runtime.handle_netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
     assert core.ports["lan0"].carrier
     assert not runtime.stale
-    runtime.netlink([(RTM_DELLINK, 3, link(2, 0))])
+    runtime.handle_netlink([(RTM_DELLINK, 3, link(2, 0))])
     assert not core.ports["lan0"].carrier
     assert runtime.stale
 
@@ -206,10 +207,10 @@ def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
     """The frames come a little after the session: until then nobody has been asked for the address."""
     core = core_at(clock.now)
     runtime = runtime_of(core)
-    runtime.tell(events.Carrier("lan0", True))
+    runtime.dispatch(events.Carrier("lan0", True))
     for _ in range(200):
         clock.now += 0.01
-        runtime.tell(events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
+        runtime.dispatch(events.OtherHostSeen("lan0", b"\2\0\0\0\0\7"))
         runtime.perform(core.wake(clock.now))
     assert core.role is Role.PASSIVE
     assert core.phase is Phase.WAITING
@@ -251,25 +252,25 @@ def hear(runtime: NodeRuntime, wire: Wire) -> None:
     path = runtime.ethernet["lan0"]
     for data, to in wire.sent:
         if to is None:
-            runtime._message(path.name, path.tag, data)
+            runtime._accept_datagram(path.name, path.tag, data)
     wire.sent.clear()
 
 
-def test_two_agents_of_one_identity_find_each_other_although_they_talk_to_the_peer(clock: Clock) -> None:
-    (one, from_one) = twin(clock, 1)
+def test_clones_detect_each_other_while_they_unicast_to_the_peer(clock: Clock) -> None:
+    (first, from_one) = twin(clock, 1)
     (copy, from_copy) = twin(clock, 2)
     for _ in range(50):
         clock.now += 0.1
-        for runtime, wire in ((one, from_copy), (copy, from_one)):
+        for runtime, wire in ((first, from_copy), (copy, from_one)):
             runtime.perform(runtime.core.wake(clock.now))
             hear(runtime, wire)
-    assert one.core.clone_near()
-    assert copy.core.clone_near()
-    assert one.core.role is Role.PASSIVE
+    assert first.core.is_clone_alive()
+    assert copy.core.is_clone_alive()
+    assert first.core.role is Role.PASSIVE
     assert copy.core.role is Role.PASSIVE
 
 
-def test_a_recording_is_answered_now_and_then_and_stops_no_failover(clock: Clock) -> None:
+def test_replayed_heartbeat_gets_rate_limited_answers_and_blocks_no_failover(clock: Clock) -> None:
     runtime, wire = twin(clock, 1)
     earlier, recorded = twin(clock, 2)
     earlier.perform(earlier.core.wake(clock.now))
@@ -277,22 +278,22 @@ def test_a_recording_is_answered_now_and_then_and_stops_no_failover(clock: Clock
     wire.sent.clear()
     for _ in range(1000):
         clock.now += 0.001
-        runtime._message("lan0 (Ethernet)", path_tag("ethernet"), data)
+        runtime._accept_datagram("lan0 (Ethernet)", path_tag("ethernet"), data)
     assert 4 <= len(wire.sent) <= 6
     assert runtime.clone_at == clock.now
-    assert not runtime.core.clone_near()
+    assert not runtime.core.is_clone_alive()
 
 
 def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
     """Hand a session one frame, and return what the core is told of it."""
-    told: list[events.Event] = []
-    runtime.tell = told.append  # type: ignore[method-assign]
+    handled: list[events.Event] = []
+    runtime.dispatch = handled.append  # type: ignore[method-assign]
     runtime.watched["lan0"].wire = SimpleNamespace(receive=lambda: [frame])  # type: ignore[assignment]
     runtime.receive_frames(runtime.watched["lan0"])
-    return told
+    return handled
 
 
-def test_of_a_thousand_aliases_none_is_evidence_but_a_stranger_on_one_is_a_conflict(clock: Clock) -> None:
+def test_aliases_are_no_evidence_but_their_conflicts_are_detected(clock: Clock) -> None:
     runtime = runtime_of(core_at(clock.now))
     port = runtime.watched["lan0"]
     port.shared = frozenset({"10.0.0.100", "10.0.0.7"})
@@ -309,7 +310,7 @@ def address(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]
 
 
 @pytest.mark.parametrize(("active", "wrong"), [(True, RTM_DELADDR), (True, RTM_NEWADDR), (False, RTM_NEWADDR)])
-def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock, active: bool, wrong: int) -> None:
+def test_many_address_events_cause_one_reconciliation(clock: Clock, active: bool, wrong: int) -> None:
     core = core_at(clock.now)
     if active:
         core.role = Role.ACTIVE
@@ -319,13 +320,13 @@ def test_however_many_addresses_change_the_kernel_is_looked_at_once(clock: Clock
     looks: list[int] = []
     runtime.reconcile = lambda: looks.append(1)  # type: ignore[method-assign]
     malformed = (wrong, 0, memoryview(bytes(8)))
-    runtime.netlink([address(wrong, "10.99.0.1"), malformed])
+    runtime.handle_netlink([address(wrong, "10.99.0.1"), malformed])
     assert looks == []
-    runtime.netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
+    runtime.handle_netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
     assert looks == [1]
 
 
-def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_ones(clock: Clock) -> None:
+def test_changed_link_uses_old_and_new_addresses_until_the_peer_switches(clock: Clock) -> None:
     before = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
     after = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
     runtime = runtime_of(core_at(clock.now))
@@ -334,7 +335,7 @@ def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_
     runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, after)], runtime)
     assert runtime.former["sync"].ends == before, "what the other gateway has may be a moment behind"
     heard: list[str] = []
-    runtime._message = lambda name, tag, data: heard.append(name) is None  # type: ignore[method-assign]
+    runtime._accept_datagram = lambda name, tag, data: heard.append(name) is None  # type: ignore[method-assign]
     for path in (runtime.former["sync"], runtime.udp["sync"]):
         assert not runtime.former["sync"].quiet
         path.receive = lambda: [b"datagram"]  # type: ignore[method-assign]
@@ -349,10 +350,10 @@ def test_a_path_whose_ends_change_goes_over_both_until_it_is_heard_over_the_new_
     assert udp_paths([UdpPlan("sync", 1, after)], runtime)[1] == {}
 
 
-def test_what_the_other_gateway_has_in_force_says_where_it_is(clock: Clock) -> None:
+def test_former_link_addresses_come_from_the_peers_applied_settings(clock: Clock) -> None:
     here = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
-    there = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
-    _paths, former = udp_paths([UdpPlan("sync", 1, here, there)], None)
-    assert former["sync"].ends == there
+    peer_ends = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
+    _paths, former = udp_paths([UdpPlan("sync", 1, here, peer_ends)], None)
+    assert former["sync"].ends == peer_ends
     assert former["sync"].name == "sync"
     assert former["sync"].tag == 1

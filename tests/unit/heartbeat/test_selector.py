@@ -23,11 +23,11 @@ def turn(poll: Selector, timeout_s: float = 5.0) -> int:
     ready = poll.wait(timeout_s)
     for reader in ready:
         reader()
-    poll.carry_out()
+    poll.run_calls()
     return len(ready)
 
 
-def test_a_call_that_was_given_up_is_not_carried_out_later(poll: Selector) -> None:
+def test_timed_out_call_is_not_run_later(poll: Selector) -> None:
     done: list[int] = []
     with pytest.raises(TimeoutError):
         poll.call(lambda: done.append(1), timeout_s=0.01)
@@ -35,7 +35,7 @@ def test_a_call_that_was_given_up_is_not_carried_out_later(poll: Selector) -> No
     assert not done
 
 
-def test_a_call_has_its_result_or_its_exception(poll: Selector) -> None:
+def test_call_returns_its_result_or_raises_its_exception(poll: Selector) -> None:
     results: list[object] = []
 
     def ask() -> None:
@@ -51,7 +51,7 @@ def test_a_call_has_its_result_or_its_exception(poll: Selector) -> None:
     assert results == [7, "raised"]
 
 
-def test_after_the_end_nobody_waits(poll: Selector) -> None:
+def test_calls_fail_at_once_after_close(poll: Selector) -> None:
     failed: list[ClusterError] = []
 
     def ask() -> None:
@@ -68,7 +68,7 @@ def test_after_the_end_nobody_waits(poll: Selector) -> None:
     assert [error.message for error in failed] == ["The agent is stopping."] * 2
 
 
-def test_many_calls_leave_time_for_what_comes_in(poll: Selector) -> None:
+def test_many_calls_do_not_starve_the_readers(poll: Selector) -> None:
     done: list[int] = []
     for number in range(CALLS_PER_TURN + 1):
         with pytest.raises(TimeoutError):
@@ -76,10 +76,11 @@ def test_many_calls_leave_time_for_what_comes_in(poll: Selector) -> None:
         poll._calls[-1] = (lambda number=number: done.append(number), type(poll._calls[-1][1])())  # type: ignore[misc]
     turn(poll)
     assert len(done) == CALLS_PER_TURN
-    assert turn(poll) == 1 and len(done) == CALLS_PER_TURN + 1, "the rest ends the next wait at once"
+    assert turn(poll) == 1, "the rest ends the next wait at once"
+    assert len(done) == CALLS_PER_TURN + 1, "the rest ends the next wait at once"
 
 
-def test_a_wait_that_a_stop_signal_ended_still_finds_what_has_come_in(poll: Selector) -> None:
+def test_wait_interrupted_by_a_stop_signal_still_returns_ready_readers(poll: Selector) -> None:
     """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (``stalls``)."""
     answers: list[list[tuple[int, int]]] = [[], [(7, 1)]]
     read: list[int] = []

@@ -1,4 +1,4 @@
-"""The present term in memory: what anybody may have put there instead is nothing."""
+"""The active term in shared memory. Foreign or malformed content is ignored."""
 
 from __future__ import annotations
 
@@ -35,19 +35,19 @@ def test_one_term_is_remembered_until_it_is_forgotten(memory: TermMemory) -> Non
     memory.remember(of(7))
     memory.remember(of(9, asked=True))
     assert recalled(TermMemory(memory.path)) == of(9, asked=True)
-    assert [one.name for one in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
+    assert [path.name for path in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
     memory.forget()
     memory.forget()
     assert recalled(memory) is None
 
 
-def test_another_boot_of_the_machine_knows_of_none(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_term_of_another_boot_is_ignored(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
     memory.remember(of(7))
     monkeypatch.setattr(startup, "machine_boot_id", lambda: "another boot")
     assert recalled(TermMemory(memory.path)) is None
 
 
-def test_neither_does_another_cluster_nor_another_identity(memory: TermMemory) -> None:
+def test_term_of_another_cluster_or_node_is_ignored(memory: TermMemory) -> None:
     memory.remember(of(7))
     assert memory.recall("node", "another") is memory.recall("another", "cluster") is None
     assert recalled(memory) == of(7)
@@ -77,14 +77,12 @@ def sound(**other: object) -> str:
         sound(boot_id=""),
     ],
 )
-def test_what_makes_no_sense_is_no_term(memory: TermMemory, written: str) -> None:
+def test_malformed_term_file_is_ignored(memory: TermMemory, written: str) -> None:
     memory.path.write_text(written)
     assert recalled(memory) is None
 
 
-def test_where_it_cannot_be_remembered_an_earlier_one_is_forgotten(
-    memory: TermMemory, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_write_removes_the_earlier_term(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
     memory.remember(of(7))
     memory.path.with_suffix(".new").mkdir()
     with pytest.raises(OSError):
@@ -92,7 +90,7 @@ def test_where_it_cannot_be_remembered_an_earlier_one_is_forgotten(
     assert recalled(memory) is None
 
 
-def test_without_room_nothing_is_left_either(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_shared_memory_leaves_no_term_file(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
     memory.remember(of(7))
     with monkeypatch.context() as full:
         full.setattr(Path, "replace", lambda *_: (_ for _ in ()).throw(OSError(28, "No space left on device")))
@@ -117,21 +115,21 @@ def gateway(place: Path, name: str = "a") -> Path:
     return place / name
 
 
-def test_each_gateway_of_a_machine_finds_its_own(tmp_path: Path, shared: Path) -> None:
+def test_gateways_on_one_machine_have_separate_term_files(tmp_path: Path, shared: Path) -> None:
     here = gateway(tmp_path)
-    there = gateway(tmp_path, "b")
+    second = gateway(tmp_path, "b")
     TermMemory.of(here).remember(of(7))
     assert recalled(TermMemory.of(here)) == of(7)
-    assert recalled(TermMemory.of(there)) is None
-    assert [one.stat().st_mode & 0o777 for one in shared.iterdir()] == [0o700, 0o700]
+    assert recalled(TermMemory.of(second)) is None
+    assert [path.stat().st_mode & 0o777 for path in shared.iterdir()] == [0o700, 0o700]
 
 
-def test_its_name_follows_from_nothing_that_others_know(tmp_path: Path, shared: Path) -> None:
+def test_shared_memory_directory_name_is_unpredictable(tmp_path: Path, shared: Path) -> None:
     names = set()
     for _ in range(2):
         state = gateway(tmp_path)
         TermMemory.of(state).remember(of(7))
-        names |= {one.name for one in shared.iterdir()}
+        names |= {path.name for path in shared.iterdir()}
         shutil.rmtree(state)
     assert len(names) == 2
 
@@ -160,7 +158,7 @@ def by_a_link(path: Path) -> None:
         pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away")),
     ],
 )
-def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
+def test_directory_taken_by_another_user_is_not_used(
     tmp_path: Path, shared: Path, taken: Callable[[Path], None]
 ) -> None:
     """Since the machine ran last everybody can know the name."""

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
 from flask_hsmx_cluster.heartbeat import status
 from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
-from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapshot
+from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_DELAY_S, alarms, snapshot
 from flask_hsmx_cluster.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
@@ -61,8 +61,8 @@ def runtime_of(core: Core) -> Any:
 
 def data_alarms(runtime: Any, now: float) -> dict[str, str]:
     showing = {alarm.key: alarm for alarm in alarms(runtime, now, DataFreshness())}
-    assert all(one.remedy for one in showing.values())
-    return {key: one.severity for key, one in showing.items() if key == "degraded"}
+    assert all(alarm.remedy for alarm in showing.values())
+    return {key: alarm.severity for key, alarm in showing.items() if key == "degraded"}
 
 
 def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
@@ -70,7 +70,7 @@ def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
-def showing_of(
+def alarms_and_data(
     runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
@@ -79,10 +79,10 @@ def showing_of(
     return showing, snapshot(runtime, AlarmRegistry(), None, 0, known)["data"]
 
 
-def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     runtime = runtime_of(writing_core())
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S) == {}
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S + 0.1) == {"degraded": "critical"}
+    assert data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S) == {}
+    assert data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S + 0.1) == {"degraded": "critical"}
     assert data_at(runtime, NOW + 7, monkeypatch) == {
         "synchronous": False,
         "wants_synchronous": True,
@@ -100,7 +100,7 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
     }
 
 
-def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
+def test_no_degraded_alarm_during_the_peers_initial_copy() -> None:
     core = writing_core()
     runtime = runtime_of(core)
     assert runtime.database.follower is not None
@@ -111,18 +111,18 @@ def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
     assert data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
 
 
-def test_no_alarm_while_both_confirm(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_degraded_alarm_while_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None:
     core = writing_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
     core.handle(events.CommitSeen(waited=True), NOW + 1)
     runtime = runtime_of(core)
     assert data_alarms(runtime, NOW + 60) == {}
-    shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert shown["synchronous"]
-    assert shown["degraded_since_s"] is None
+    data = data_at(runtime, NOW + 60, monkeypatch)
+    assert data["synchronous"]
+    assert data["degraded_since_s"] is None
 
 
-def test_since_when_it_is_no_longer_so(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_degraded_time_counts_from_the_switch_to_asynchronous_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     core = writing_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
     core.handle(events.FollowerSeen(False, False), NOW + 1)
@@ -134,9 +134,9 @@ def test_since_when_it_is_no_longer_so(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
     runtime = runtime_of(writing_core(synchronous=False))
     assert data_alarms(runtime, NOW + 60) == {}
-    shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert not shown["wants_synchronous"]
-    assert shown["degraded_since_s"] is None
+    data = data_at(runtime, NOW + 60, monkeypatch)
+    assert not data["wants_synchronous"]
+    assert data["degraded_since_s"] is None
 
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
@@ -145,8 +145,8 @@ def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data
 
 
 def test_a_gateway_outside_a_cluster_has_the_same_keys() -> None:
-    shown = snapshot(runtime_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
-    assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == shown.keys()
+    member = snapshot(runtime_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
+    assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == member.keys()
 
 
 def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.MonkeyPatch) -> None:

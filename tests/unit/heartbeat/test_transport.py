@@ -15,7 +15,7 @@ from flask_hsmx_cluster.linux.inbox import Inbox
 ENDS = UdpEnds("sync0", "fd00::1", "fd00::2", 5555)
 
 
-def test_a_kernel_without_the_address_family_closes_the_path_and_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unsupported_address_family_closes_only_that_path(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: Any) -> Any:
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
 
@@ -25,19 +25,19 @@ def test_a_kernel_without_the_address_family_closes_the_path_and_nothing_else(mo
     assert "not supported" in path.problem
 
 
-def test_a_socket_that_only_reports_errors_does_not_hold_the_loop() -> None:
-    asked: list[int] = []
+def test_socket_that_only_reports_errors_does_not_block_the_loop() -> None:
+    reads: list[int] = []
 
     class Broken(socket.socket):
         def recv(self, *_: Any) -> bytes:
-            asked.append(1)
-            if len(asked) > 1000:
+            reads.append(1)
+            if len(reads) > 1000:
                 raise AssertionError("it never ends")
             raise ConnectionRefusedError
 
     with Broken() as broken:
         assert Inbox(broken).take(DATAGRAMS_PER_TURN) == []
-        assert len(asked) == DATAGRAMS_PER_TURN
+        assert len(reads) == DATAGRAMS_PER_TURN
 
 
 def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long() -> None:

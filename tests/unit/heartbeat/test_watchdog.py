@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.heartbeat.watchdog import Watchdog, ending
 
 
-def test_systemd_hears_of_begin_heartbeat_and_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         systemd.settimeout(5)

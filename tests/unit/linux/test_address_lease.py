@@ -44,9 +44,9 @@ class Kernel:
     def attempt(self, batch: list[bytearray]) -> dict[int, int]:
         new = [kernel_address(memoryview(message)[16:]) for message in batch if message[4] == NEW]
         self.lifetimes = [address.valid_s for address in new if address] or self.lifetimes
-        told = [(message[4], _address(message)) for message in batch]
-        self.batches.append(told)
-        refusals = [self.refusals.get(one, self.refusals.get(kind)) for kind, one in told]
+        messages = [(message[4], _address(message)) for message in batch]
+        self.batches.append(messages)
+        refusals = [self.refusals.get(target, self.refusals.get(kind)) for kind, target in messages]
         return {place: number for place, number in enumerate(refusals) if number}
 
     def transact(self, batch: list[bytearray], tolerate: frozenset[int] = frozenset()) -> int:
@@ -56,14 +56,14 @@ class Kernel:
         return len(refusals)
 
     def take(self) -> list[tuple[int, str]]:
-        told = [one for batch in self.batches for one in batch]
+        messages = [message for batch in self.batches for message in batch]
         self.batches = []
-        return told
+        return messages
 
 
 def _address(message: bytearray) -> str:
-    found = kernel_address(memoryview(message)[16:]) if message[4] in (NEW, GONE) else None
-    return found.address if found else ""
+    address = kernel_address(memoryview(message)[16:]) if message[4] in (NEW, GONE) else None
+    return address.address if address else ""
 
 
 def lease_of(kernel: Any, aliases: int = 10, routes: tuple[SharedRoute, ...] = (ROUTE,)) -> AddressLease:
@@ -72,16 +72,16 @@ def lease_of(kernel: Any, aliases: int = 10, routes: tuple[SharedRoute, ...] = (
     return AddressLease(kernel, [*many, *few], 2, routes)
 
 
-def test_all_are_taken_the_few_first_and_routes_last() -> None:
+def test_hold_adds_virtual_ips_then_aliases_then_routes() -> None:
     kernel = Kernel()
     lease_of(kernel).hold()
-    told = kernel.take()
-    assert [address for _kind, address in told[:3]] == ["10.0.0.100", "fd00::1", "10.50.0.1"]
-    assert [kind for kind, _address in told] == [NEW] * 12 + [NEW_ROUTE]
-    assert len({address for kind, address in told if kind == NEW}) == 12
+    messages = kernel.take()
+    assert [address for _kind, address in messages[:3]] == ["10.0.0.100", "fd00::1", "10.50.0.1"]
+    assert [kind for kind, _address in messages] == [NEW] * 12 + [NEW_ROUTE]
+    assert len({address for kind, address in messages if kind == NEW}) == 12
 
 
-def test_a_renewal_has_the_few_and_each_alias_in_turn() -> None:
+def test_renewal_covers_virtual_ips_and_one_group_of_aliases() -> None:
     kernel = Kernel()
     lease = lease_of(kernel)
     lease.renew()
@@ -89,28 +89,28 @@ def test_a_renewal_has_the_few_and_each_alias_in_turn() -> None:
     turns = []
     for _ in range(ALIAS_TURNS):
         lease.renew()
-        told = kernel.take()
-        assert [address for _kind, address in told[:2]] == ["10.0.0.100", "fd00::1"]
-        assert told[-1][0] == NEW_ROUTE
-        turns.append({address for _kind, address in told[2:-1]})
+        messages = kernel.take()
+        assert [address for _kind, address in messages[:2]] == ["10.0.0.100", "fd00::1"]
+        assert messages[-1][0] == NEW_ROUTE
+        turns.append({address for _kind, address in messages[2:-1]})
     assert len(set.union(*turns)) == sum(len(turn) for turn in turns) == 10
 
 
-def test_a_release_goes_backwards_and_takes_routes_away_first() -> None:
+def test_release_removes_routes_then_addresses_in_reverse_order() -> None:
     kernel = Kernel()
     lease = lease_of(kernel)
     lease.hold()
     kernel.take()
     lease.release()
-    told = kernel.take()
-    assert told[0][0] == NO_ROUTE
-    assert {kind for kind, _address in told[1:]} == {GONE}
-    assert told[-1][1] == "10.0.0.100", "the others of its network are not moved up into its place one by one"
+    messages = kernel.take()
+    assert messages[0][0] == NO_ROUTE
+    assert {kind for kind, _address in messages[1:]} == {GONE}
+    assert messages[-1][1] == "10.0.0.100", "the others of its network are not moved up into its place one by one"
     lease.renew()
     assert len(kernel.take()) == 13
 
 
-def test_a_longer_lease_is_for_all_and_for_once() -> None:
+def test_extended_lease_applies_once_to_all_addresses() -> None:
     kernel = Kernel()
     lease = lease_of(kernel, routes=())
     lease.hold()
@@ -123,7 +123,7 @@ def test_a_longer_lease_is_for_all_and_for_once() -> None:
 
 
 @pytest.mark.parametrize("number", [errno.ENETUNREACH, errno.EINVAL])
-def test_a_route_keeps_no_address_off(number: int) -> None:
+def test_rejected_route_does_not_fail_the_addresses(number: int) -> None:
     kernel = Kernel()
     lease = lease_of(kernel)
     kernel.refusals[NEW_ROUTE] = number
@@ -142,7 +142,7 @@ def test_a_kernel_that_refuses_every_address_is_an_error(number: int) -> None:
         lease_of(kernel).hold()
 
 
-def test_an_address_that_the_kernel_refuses_keeps_no_other_off() -> None:
+def test_rejected_address_does_not_block_the_others() -> None:
     kernel = Kernel()
     lease = lease_of(kernel)
     kernel.refusals["fd00::1"] = kernel.refusals["10.50.0.2"] = errno.EACCES
@@ -161,7 +161,7 @@ def test_an_address_that_the_kernel_refuses_keeps_no_other_off() -> None:
     assert not lease.refused, "that its port is gone is said of the port"
 
 
-def test_a_device_that_does_not_go_up_refuses_its_addresses() -> None:
+def test_addresses_of_a_device_that_stays_down_count_as_rejected() -> None:
     kernel = Kernel()
     shared = [SharedAddress(ip_interface(f"10.{at}.0.1/16"), f"lan{at}", at, switched=at == 2) for at in (1, 2)]
     lease = AddressLease(kernel, shared, 2)  # type: ignore[arg-type]
@@ -170,7 +170,7 @@ def test_a_device_that_does_not_go_up_refuses_its_addresses() -> None:
     assert lease.refused.keys() == {(2, "10.2.0.1")}
 
 
-def test_an_expiring_lease_takes_no_own_network_along() -> None:
+def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
     own = HeldAddress(ip_interface("10.0.0.1/24"), None)
     leased = HeldAddress(ip_interface("10.20.0.1/16"), 2)
     lan = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, (own, leased))
@@ -182,7 +182,9 @@ def test_an_expiring_lease_takes_no_own_network_along() -> None:
 
 
 def watched(settings: Settings) -> dict[str, list[str]]:
-    return {port: [str(one.address.ip) for one in shared] for port, shared in topology.watched_of(settings).items()}
+    return {
+        port: [str(planned.address.ip) for planned in shared] for port, shared in topology.watched_of(settings).items()
+    }
 
 
 def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_its_first_alias() -> None:
@@ -196,9 +198,9 @@ def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_
 
 def test_a_heartbeat_has_room_for_the_watched_ports() -> None:
     networks = tuple(Network(ip_interface(f"10.{at + 20}.0.1/16"), f"lan0.{at}") for at in range(100))
-    found = topology.ports_of(replace(GOOD, networks=networks))
-    assert found[0] == "lan0"
-    assert len(found) == 8
+    ports = topology.ports_of(replace(GOOD, networks=networks))
+    assert ports[0] == "lan0"
+    assert len(ports) == 8
     assert len(topology.shared_by_port(replace(GOOD, networks=networks))) == 101, (
         "the others carry their addresses, too"
     )

@@ -12,9 +12,9 @@ from flask_hsmx_cluster.linux.clock import Moment
 
 
 @pytest.mark.parametrize("step_s", [3600, -400 * 86400])
-def test_a_step_of_the_wall_clock_moves_no_moment_of_this_boot(step_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wall_clock_step_does_not_move_a_moment_of_this_boot(step_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
     here = Moment.after(600)
-    there = replace(Moment.after(600), boot_id="another boot")
+    other_boot = replace(Moment.after(600), boot_id="another boot")
 
     class Stepped(datetime):
         @classmethod
@@ -23,10 +23,10 @@ def test_a_step_of_the_wall_clock_moves_no_moment_of_this_boot(step_s: int, monk
 
     monkeypatch.setattr(clock, "datetime", Stepped)
     assert 590 < here.left_s() <= 600
-    assert there.left_s() == pytest.approx(600 - step_s, abs=10)
+    assert other_boot.left_s() == pytest.approx(600 - step_s, abs=10)
 
 
-def test_a_moment_that_has_passed_says_for_how_long() -> None:
+def test_past_moment_has_a_negative_remaining_time() -> None:
     assert -6 < Moment.after(-5).left_s() <= -5
     with pytest.raises(ValueError):
         Moment("another boot", 0, "yesterday").left_s()

@@ -10,7 +10,7 @@ from flask_hsmx_cluster.linux import file_io
 
 
 @pytest.mark.parametrize("has", [True, False])
-def test_a_file_in_memory(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
+def test_memory_file_works_with_and_without_memfd_create(monkeypatch: pytest.MonkeyPatch, has: bool) -> None:
     if not has:
         monkeypatch.delattr(os, "memfd_create", raising=False)
     for inherited in (True, False):

@@ -11,7 +11,7 @@ MAC = "02:00:00:00:00:01"
 
 
 @pytest.mark.parametrize("address", ["10.0.0.100", "fd00::100"])
-def test_announcements_claim_and_probes_do_not(address: str) -> None:
+def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -> None:
     frames = build_frames([FrameRequest(address, MAC)])[0]
     mac = bytes.fromhex(MAC.replace(":", ""))
     for frame in frames.announcements:
@@ -19,7 +19,7 @@ def test_announcements_claim_and_probes_do_not(address: str) -> None:
     assert parse(frames.probe) == OtherFrame(mac)
 
 
-def test_an_advertisement_that_a_router_forwarded_claims_nothing() -> None:
+def test_routed_advertisement_is_no_address_claim() -> None:
     """It comes with the router's MAC, which can be the other gateway's (RFC 4861: hop limit 255)."""
     frame = bytearray(build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0])
     frame[21] = 254

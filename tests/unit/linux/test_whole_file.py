@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.linux import file_io
 
 
-def test_it_takes_the_place_of_the_former_one_and_nothing_else_is_left(tmp_path: Path) -> None:
+def test_write_replaces_the_file_and_leaves_no_temporary_one(tmp_path: Path) -> None:
     path = tmp_path / "settings"
     file_io.write(path, "former")
     file_io.write(path, "né".encode("latin-1"), mode=0o640)
@@ -29,7 +29,7 @@ def test_a_link_is_replaced_and_not_followed(tmp_path: Path) -> None:
     assert other.read_text() == "somebody else's"
 
 
-def test_a_full_disk_leaves_the_former_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_on_a_full_disk_keeps_the_old_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(_descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
@@ -42,7 +42,7 @@ def test_a_full_disk_leaves_the_former_one(tmp_path: Path, monkeypatch: pytest.M
     assert os.listdir(tmp_path) == ["settings"]
 
 
-def test_file_and_name_are_on_the_disk_in_this_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_syncs_the_file_before_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "settings"
     synced: list[tuple[str, bool]] = []
     monkeypatch.setattr(os, "fsync", lambda file: synced.append((os.readlink(f"/proc/self/fd/{file}"), path.exists())))
