@@ -9,13 +9,15 @@ from types import SimpleNamespace
 from flask import Blueprint, Response, abort, render_template, request
 
 from ..core.node.api import ListEvents
+from ..core.web.masks import add_mask
 from ..errors import ClusterError
+from ..replication.quarantine.masking import mask_event
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..web.page import Answer, call, page, send
 from . import drawing, support_file, text
-from .api import GetGraphs, GetHistory, GetIncident, History
+from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS
 
 #: Events on one page.
@@ -52,9 +54,14 @@ def register(blueprint: Blueprint) -> None:
     blueprint.context_processor(
         lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_strip}
     )
+    add_mask(GetIncident, _mask_incident)
     menu = MenuSection(30, Sentence("History"))
     add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
     add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
+
+
+def _mask_incident(details: IncidentDetails) -> IncidentDetails:
+    return {**details, "events": [mask_event(event) for event in details["events"]]}
 
 
 @needs("view")
@@ -111,7 +118,7 @@ def incident(link: str) -> Answer:
 @needs("administer")
 def support() -> Response:
     """Return the support file as a download."""
-    response = Response(json.dumps(support_file.collect(call), indent=1), mimetype="application/json")
+    response = Response(json.dumps(support_file.collect(), indent=1), mimetype="application/json")
     response.headers.set("Content-Disposition", "attachment", filename=support_file.file_name())
     return response
 

@@ -2,7 +2,7 @@
 
 They are part of the settings (:class:`..settings.model.Settings`), so that either gateway's page can change both. Yet
 each belongs to one gateway: it is keyed by node id, and only that gateway's agent touches it. A port that is not named
-here is its gateway's own business.
+here is not managed by the cluster.
 """
 
 from __future__ import annotations
@@ -51,8 +51,8 @@ def without(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[Netwo
 
 def read_interfaces(data: object) -> tuple[NetworkInterface, ...]:
     """Read interfaces in canonical form: sorted, and without empty entries."""
-    found = []
+    entries = []
     for row in read(list[Json], data):
         addresses = {node: own for node, own in sorted(read(Json, row.get("addresses")).items()) if own}
-        found.append(read(NetworkInterface, {**row, "addresses": addresses}))
-    return tuple(sorted((entry for entry in found if entry.addresses), key=lambda entry: entry.port))
+        entries.append(read(NetworkInterface, {**row, "addresses": addresses}))
+    return tuple(sorted((entry for entry in entries if entry.addresses), key=lambda entry: entry.port))

@@ -13,16 +13,20 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication import subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import failures
 from flask_hsmx_cluster.replication.migration import database, triggers
+from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
 from flask_hsmx_cluster.replication.migration.config import RENEW_TIMEOUT_S, TICKET_SETTING
-from flask_hsmx_cluster.replication.migration.manager import Migrations as MigrationManager
+from flask_hsmx_cluster.replication.migration.manager import MigrationManager
+from flask_hsmx_cluster.replication.peer_api import GetPeerForkPoint
 from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope
-from flask_hsmx_cluster.replication.worker import Replicator, verbs
+from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 
 from ..migrations import Migrations
@@ -51,20 +55,19 @@ class Gateway:
         self.server = server
         self.scope = scope
         self.powered = True
-        self.handlers: dict[str, Callable[..., Any]] = {"data_fork": lambda *_: self.fork()}
-        rpc = SimpleNamespace(handle=self.handlers.__setitem__, ask=self._ask_peer)
-        self.migrations = MigrationManager(self, rpc, self)
+        self.migrations = MigrationManager(self, self.store, SimpleNamespace(send=self._send_to_peer), self)
+        self.peer_handlers = Dispatcher(PeerRequest, self.migrations)
         self.system = self.sql("SELECT system_identifier::text FROM pg_control_system()", user="postgres")[0][0]
 
     @property
     def other(self) -> Gateway:
         return self.pair.b if self is self.pair.a else self.pair.a
 
-    def heads(self) -> object:
+    def settings(self) -> object:
         return self
 
-    def has_peer(self, _heads: object) -> bool:
-        return True
+    def peer(self) -> Gateway:
+        return self.other
 
     def role(self) -> str:
         return "active" if self.pair.active is self else "passive"
@@ -72,14 +75,23 @@ class Gateway:
     def fork(self) -> dict[str, Any]:
         return {**self.ask("fork"), "role": self.role()}
 
-    def ask(self, verb: str, _timeout_s: float = 0, **arguments: Any) -> dict[str, Any]:
-        with failures("The database operation failed"):
-            return verbs(self.replicator)[verb](**arguments)
+    def ask(self, verb: str, **arguments: Any) -> Any:
+        """Send a request to the replicator by its wire name."""
+        handlers = ReplicatorDispatcher(self.replicator)
+        return handlers.dispatch(handlers.read(verb, arguments))
 
-    def _ask_peer(self, verb: str, _timeout_s: float, repeatable: bool = True, **arguments: Any) -> dict[str, Any]:
+    def send(self, request: WorkerRequest[Any], _timeout_s: float = 0) -> Any:
+        return self.ask(request.wire_name, **request.to_json())
+
+    def _send_to_peer(self, request: PeerRequest[Any], _timeout_s: float = 0) -> Any:
         if not self.other.powered:
             raise PeerUnavailable("The other gateway is off.")
-        return self.other.handlers[verb](self.name, arguments)
+        if isinstance(request, GetPeerForkPoint):
+            return request.read_reply(self.other.fork())
+        return self.other.peer_handlers.dispatch(request)
+
+    def run_step(self, step: Step, ticket: str, in_place: bool = False) -> StepResult:
+        return self.migrations.run_migration_step(RunMigrationStep(step=step, ticket=ticket, in_place=in_place))
 
     def start(self) -> None:
         peer = PeerDatabase(
@@ -131,12 +143,12 @@ class Gateway:
 
     def migrate(
         self, history: Migrations, in_place: bool = False, at: Callable[[str], None] = lambda _phase: None
-    ) -> dict[str, Any]:
+    ) -> StepResult:
         """Take the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
         ticket = secrets.token_hex(16)
 
-        def step(name: str) -> dict[str, Any]:
-            return self.migrations.step(name, ticket, in_place)
+        def step(name: Step) -> StepResult:
+            return self.run_step(name, ticket, in_place)
 
         mode = step("begin")["mode"]
         try:
@@ -262,7 +274,7 @@ class MigratingPair:
         former = self.active
         if self._has_lost_slots() or not self.caught_up():
             raise RequestRefused("A failover would not work now.")
-        former.migrations.require_complete()
+        former.migrations.prepare_handover()
         assert former.ask("yield", patience_s=5, within_s=30, bulk=True)["confirmed"]
         former.ask("demote")
         self._promote(former.other)

@@ -11,7 +11,6 @@ A command returns an :class:`Output`, which is printed as text, or with ``--json
 from __future__ import annotations
 
 import getpass
-import inspect
 import json
 import os
 import sys
@@ -24,10 +23,10 @@ import click
 from flask.cli import AppGroup, with_appcontext
 
 from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
-from ...extension import state
 from ...logs import to_journal
-from ...text.status import visible
-from ..rpc.request import ControlRequest, Reply, unchecked_reply
+from ..i18n.formats import escape_controls
+from ..rpc.request import ControlRequest, Reply
+from ..web.state import state
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
@@ -126,11 +125,10 @@ def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
 
 def prints_output(function: CommandFunction) -> Callable[..., None]:
     """Run a command's function in the app's context, and print what it returns."""
-    legacy = {"as_json", "options"} & inspect.signature(function).parameters.keys()
 
     @wraps(function)
     def run(as_json: bool, **arguments: object) -> None:
-        output = function(**arguments, **({"as_json": as_json} if legacy else {}))
+        output = function(**arguments)
         if output is None:
             return
         if as_json:
@@ -155,7 +153,7 @@ def may_prompt() -> bool:
 
 def send(request: ControlRequest[Reply]) -> Reply:
     """Send a request to this gateway's agent, and return its reply."""
-    return unchecked_reply(request, state().call(request.wire_name, **request.to_json()))
+    return state().send(request)
 
 
 def get_login_name() -> str:
@@ -168,7 +166,7 @@ def get_login_name() -> str:
 
 def echo(text: str, *, err: bool = False) -> None:
     """Print a line of untrusted text."""
-    click.echo(visible(text), err=err)
+    click.echo(escape_controls(text), err=err)
 
 
 def print_json(data: object) -> None:

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
-from ...errors import Values
+from ..secret_columns import is_secret
+from .api import Change
+from .filter import Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
     from ..catalog import SharedTable
 
 #: Characters of a label.
-LONGEST = 80
+MAX_LABEL_LENGTH = 80
 #: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
 _NAMES = (
     "code",
@@ -31,20 +33,10 @@ _NAMES = (
     "macaddress",
     "address",
 )
-_SECRET = re.compile(
-    r"passw|passphrase|passcode|secret|token|credential|(api|private|preshared)key|[a-z0-9]_key(?![a-z])"
-    r"|(?<![a-z])(pass|pwd?|pin|pincode|psk|hash|hashed|digest|salt|t?otp|nonce|cookie|cvv|cvc)(?![a-z])"
-    r"|(reset|recovery|backup|auth|security|verification)_?code"
-)
 _TEXT = re.compile(r"text|character.*|.*citext|inet|cidr|macaddr8?")
 
 
-def is_secret(column: str) -> bool:
-    """Return whether a column's name suggests a password or another secret."""
-    return bool(_SECRET.search(re.sub(r"(?<=[a-z])(?=[A-Z])", "_", column).lower()))
-
-
-def choose(
+def choose_label(
     declared: Sequence[str], table: SharedTable | None, key: Values | None, versions: Iterable[Values | None]
 ) -> str:
     """Return a row's label: the values of the first candidate columns that have any, or else its key.
@@ -56,17 +48,20 @@ def choose(
     values = dict(key or {})
     for version in versions:
         values |= version or {}
-    labels = (_listed(values, columns) for columns in (declared, *(_candidates(table) if table else ())))
-    return next(filter(None, labels), _listed(key or {}, key or ()))
+    labels = (_join_values(values, columns) for columns in (declared, *(_candidate_columns(table) if table else ())))
+    return next(filter(None, labels), _join_values(key or {}, key or ()))
 
 
-def name_of(row: Mapping[str, Any]) -> str:
+def format_change_name(change: Change) -> str:
+    return format_row_name(change["table_name"], change.get("label", ""), change["key"])
+
+
+def format_row_name(table_name: str, label: str, key: Values | None) -> str:
     """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
-    key = row["key"] or {}
-    return f"{row['table_name']} {row.get('label') or _listed(key, key)}".rstrip()
+    return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
-def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
+def _candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
     """Yield name-like columns, then the unique keys that contain text, the primary key first."""
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]
@@ -83,6 +78,6 @@ def _candidates(table: SharedTable) -> Iterator[Sequence[str]]:
     yield from unique
 
 
-def _listed(values: Values, columns: Iterable[str]) -> str:
+def _join_values(values: Values, columns: Iterable[str]) -> str:
     text = ", ".join(value for name in columns if (value := values.get(name)) and not is_secret(name))
-    return text if len(text) <= LONGEST else f"{text[: LONGEST - 1]}…"
+    return text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 1]}…"
