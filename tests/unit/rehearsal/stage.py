@@ -31,7 +31,7 @@ class Stage:
         self.now = None
         self.go.set()
         stage = self
-        look_at_services = run.Run._look_at_services
+        check_services = run.Run._check_services
 
         class Prober:
             delay_s = None
@@ -56,15 +56,23 @@ class Stage:
 
         def held(*arguments):
             stage.go.wait()
-            look_at_services(*arguments)
+            check_services(*arguments)
 
         for name, gateway in world.gateways.items():
             monkeypatch.setattr(gateway.heartbeat, "snapshot", _named(gateway.heartbeat.snapshot, name))
         monkeypatch.setattr(gateways, "Prober", Prober)
         monkeypatch.setattr(gateways, "ports_now", list)
         monkeypatch.setattr(manager, "datetime", Clock)
-        monkeypatch.setattr(run.Run, "_look_at_services", held)
-        for name in ("LEAD_S", "POLL_S", "STEADY_S", "ANSWER_S", "RETURN_S", "SERVICES_S", "READY_S"):
+        monkeypatch.setattr(run.Run, "_check_services", held)
+        for name in (
+            "PROBE_LEAD_S",
+            "POLL_INTERVAL_S",
+            "MIN_STEADY_S",
+            "ANSWER_TIMEOUT_S",
+            "FAILBACK_TIMEOUT_S",
+            "SERVICES_TIMEOUT_S",
+            "READY_TIMEOUT_S",
+        ):
             monkeypatch.setattr(run, name, 0.01)
 
     def active(self) -> str:
@@ -74,7 +82,7 @@ class Stage:
         return self.world.gateways[name].service
 
     def tend(self, name: str) -> str:
-        return self.service(name).periodic_jobs()["rehearsal"][1]()
+        return self.world.gateways[name].jobs()["rehearsal"][1]()
 
     def begin_and_hold(self) -> dict:
         self.go.clear()
@@ -103,4 +111,8 @@ class Stage:
     def change_status(self, name: str, **changes) -> None:
         """Let the rehearsal see another status of a gateway."""
         service = self.service(name)
-        service._rehearsals._status = service._rehearsals._here._status = lambda: {**service.status(), **changes}
+        for part in (self.manager(name), self.manager(name)._local):
+            part._get_status = lambda: {**service.status(), **changes}
+
+    def manager(self, name: str) -> manager.RehearsalManager:
+        return self.world.gateways[name].agent.get(manager.RehearsalManager)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,6 +13,9 @@ from flask_hsmx_cluster.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.manager import RenewalManager
+from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
+from flask_hsmx_cluster.renewal.steps import Renewal
+from flask_hsmx_cluster.renewal.store import RenewalStore
 from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
 
 pytestmark = pytest.mark.slow
@@ -58,12 +62,12 @@ def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> No
 
     object.__setattr__(gateway.config, "https", "127.0.0.1:443")
     side = gateway.agent.get(RenewalManager)
-    side._see = see
-    side._boot = boot
+    side._fetch = see
+    side._boot_id = boot
     side._certificate = None
 
 
-def guide_of(gateway: Gateway) -> Any:
+def renewal_of(gateway: Gateway) -> Any:
     return gateway.agent.get(RenewalManager).under_way()
 
 
@@ -81,7 +85,7 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
     told = b.renewal_begin("certificate")  # begun on the passive one, for a change
     assert told["first"] == "B"
     assert told["by"] == "B"
-    assert guide_of(world.a) == guide_of(world.b) is not None
+    assert renewal_of(world.a) == renewal_of(world.b) is not None
     assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"]
     assert not told["may_fail_over"]
     shows(world.b, certificate(7), boot="second")
@@ -96,7 +100,7 @@ def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
         f"{8:064x}",
     }
     a.renewal_end()
-    assert guide_of(world.a) is guide_of(world.b) is None
+    assert renewal_of(world.a) is renewal_of(world.b) is None
     for gateway in (world.a, world.b):
         assert {"renewal_begun", "renewal_ended"} <= set(gateway.event_kinds())
 
@@ -136,20 +140,20 @@ def test_the_other_gateway_is_looked_at_right_before_the_fail_over(world: World)
 
 def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a)
+    begun = renewal_of(world.a)
     world.cut = True
     world.restart("A")
-    assert guide_of(world.a) == begun
+    assert renewal_of(world.a) == begun
     shows(world.a, certificate(1))
     world.a.service.renewal_end()
-    assert guide_of(world.b) == begun, "it could not be told"
+    assert renewal_of(world.b) == begun, "it could not be told"
     world.cut = False
     run_job(world.b)
-    assert guide_of(world.b) is None
+    assert renewal_of(world.b) is None
     world.a.heartbeat.role = "active"
     world.b.heartbeat.role = "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
-    assert guide_of(world.a).number == begun.number + 1
+    assert renewal_of(world.a).number == begun.number + 1
 
 
 def test_only_what_can_be_followed_is_begun(world: World) -> None:
@@ -166,12 +170,12 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
     world.cut = True
     with pytest.raises(PeerUnavailable):
         world.a.service.renewal_begin("firmware")
-    assert guide_of(world.a) is None
+    assert renewal_of(world.a) is None
 
 
 def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
-    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     with pytest.raises(RequestRefused, match="B lacks a column") as refused:
         world.a.service.failover()
@@ -185,7 +189,7 @@ def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
 ) -> None:
     """The other gateway gets it after the fail-over, and not before."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
-    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     assert world.a.service.failover()["to"] == "B"
 
@@ -197,9 +201,9 @@ def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(world: World, mo
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
     monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
-    told = world.b.agent.get(RenewalManager).own()
+    told = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
-    a._renewal._take({"facts": told.as_dict(), "guide": None})
+    world.a.agent.get(RenewalManager)._accept_report(told, None)
     found = a.renewal()
     assert not found["may_fail_over"]
     assert found["checks"][0]["key"] == "renewal_protocol"
@@ -210,8 +214,8 @@ def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     world.b.service.leave(force=True)
-    assert world.b.store.guide() is None
-    assert guide_of(world.b) is None
+    assert RenewalStore(world.b.store.file).load() is None
+    assert renewal_of(world.b) is None
 
 
 def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
@@ -237,7 +241,7 @@ def test_a_port_that_shows_nothing_is_an_alarm_once_it_lasts(world: World) -> No
     shows(world.a, None)
     run_job(world.a)
     assert keys(world.a) == {}
-    world.a.agent.get(RenewalManager)._unseen_since -= 200
+    world.a.agent.get(RenewalManager)._missing_since -= 200
     run_job(world.a)
     assert "nothing answers on 127.0.0.1:443" in keys(world.a)["certificate_unseen"][1]
     shows(world.a, certificate(1))
@@ -259,32 +263,34 @@ def test_the_job_is_frequent_only_where_there_is_something_to_see(world: World) 
     "told",
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],
 )
-def test_nonsense_of_the_other_gateway_is_refused(world: World, told: dict[str, Any]) -> None:
-    side = world.a.agent.get(RenewalManager)
-    with pytest.raises(RequestRefused):
-        side._take(told)
-    stranger = {**world.b.agent.get(RenewalManager).own().as_dict(), "node_id": "c" * 32}
-    with pytest.raises(RequestRefused):
-        side._take({"facts": stranger, "guide": None})
-    assert side._guide() is None
+def test_a_malformed_report_is_refused(world: World, told: dict[str, Any]) -> None:
+    with pytest.raises(RequestRefused, match="argument facts"):
+        world.b.agent.rpc.send(ExchangeReports(**told))
+    assert renewal_of(world.a) is None
 
 
-def test_a_guide_of_other_gateways_is_not_taken(world: World) -> None:
+def test_the_report_of_a_gateway_outside_the_cluster_is_refused(world: World) -> None:
+    stranger = replace(world.b.agent.get(RenewalManager).build_report(), node_id="c" * 32)
+    with pytest.raises(RequestRefused, match="not in this cluster"):
+        world.b.agent.rpc.send(ExchangeReports(facts=stranger, guide=None))
+
+
+def send_renewal_from_b(world: World, renewal: Renewal) -> None:
+    world.b.agent.rpc.send(ExchangeReports(facts=world.b.agent.get(RenewalManager).build_report(), guide=renewal))
+
+
+def test_a_renewal_of_other_gateways_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a).as_dict()
-    begun["before"][0]["node_id"] = "c" * 32
-    begun["number"] = 99
-    world.a.agent.get(RenewalManager)._take(
-        {"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": begun}
-    )
-    assert guide_of(world.a).number == 1
+    begun = renewal_of(world.a)
+    first, second = begun.before
+    send_renewal_from_b(world, replace(begun, number=99, before=(replace(first, node_id="c" * 32), second)))
+    assert renewal_of(world.a).number == 1
 
 
-def test_no_number_that_is_made_up_ends_the_counting(world: World) -> None:
+def test_a_renewal_number_far_ahead_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    told = {**guide_of(world.a).as_dict(), "number": 2**31 - 1, "ended_at": "2030-01-01T00:00:00+00:00"}
-    world.a.agent.get(RenewalManager)._take({"facts": world.b.agent.get(RenewalManager).own().as_dict(), "guide": told})
-    assert guide_of(world.a).number == 1
+    send_renewal_from_b(world, replace(renewal_of(world.a), number=2**31 - 1, ended_at="2030-01-01T00:00:00+00:00"))
+    assert renewal_of(world.a).number == 1
     world.a.service.renewal_end()
     world.b.service.renewal_begin("certificate")
-    assert guide_of(world.a).number == guide_of(world.b).number == 2
+    assert renewal_of(world.a).number == renewal_of(world.b).number == 2
