@@ -369,7 +369,7 @@ class Core:
         self.peer = beat
         self.lan.record_peer_macs()
         self.terms.observe(beat.term)
-        if beat.revision not in self.compatible_revisions:  # the peer may have other addresses, and not answer for ours
+        if beat.revision not in self.compatible_revisions:  # the peer may have other addresses
             self.reset_probe_counts()
         if self.peer_lost:
             self.peer_lost = False

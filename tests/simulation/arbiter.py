@@ -23,7 +23,7 @@ ROUND_TRIP_S = 0.004
 
 @dataclass(eq=False)
 class Link:
-    """The process that talks to the arbiter, as the agent's hand on it sees it: one thing after the other."""
+    """The process that talks to the arbiter, as the agent sees it: one thing after the other."""
 
     world: ArbiterWorld
     machine: Machine

@@ -19,7 +19,7 @@ _LAB = "lab/test_cluster.py"
 _HOSTILE = "simulation/test_hostile.py"
 _PREFERENCE = "simulation/test_restart_and_preference.py"
 _ATTACK = "its faults are breakdowns; this is an attack"
-_DEAD_AGENT = "test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_other_one_starts_them"
+_DEAD_AGENT = "test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them"
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "traffic, the active gateway counts as unhealthy and the cluster fails over.",
         (
             f"{_DEAD_LAN}::test_dead_lan_with_carrier_causes_a_failover",
-            f"{_LAB}::test_dead_lan_with_carrier_up",
+            f"{_LAB}::test_a_dead_lan_with_carrier_causes_a_failover",
             f"{_MORE}::test_port_that_sends_but_does_not_receive_is_detected",
         ),
         ("cut_lan", "cut_lan_out", "cut_lan_in", "wrong_vlan"),
@@ -65,7 +65,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             f"{_DEAD_LAN}::test_passive_gateway_behind_a_blocking_port_does_not_displace_the_active",
             "unit/decision/test_core.py::test_gateway_that_served_guests_wins_regardless_of_term",
-            f"{_LAB}::test_blind_port_does_not_claim",
+            f"{_LAB}::test_a_port_that_receives_nothing_does_not_take_over",
             f"{_CASES}::test_gateway_that_served_guests_wins_a_split_brain",
             f"{_CASES}::test_blind_port_counts_again_once_the_peer_was_seen_on_it",
         ),
@@ -92,7 +92,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "from a hold releases the virtual IP as soon as its peer answers for it, even without heartbeats.",
         (
             f"{_FAULTS}::test_agent_killed_between_two_renewals_is_replaced_in_time",
-            f"{_LAB}::test_killed_agent",
+            f"{_LAB}::test_a_killed_agent_causes_a_failover",
             f"{_CASES}::test_lost_probes_do_not_end_a_hold_early",
             f"{_MORE}::test_silence_on_a_bounced_port_does_not_prove_the_lease_end",
             f"{_CASES}::test_claim_after_a_hold_is_undone_if_the_peer_still_answers",
@@ -124,7 +124,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "replication/test_timelines.py::test_a_passive_gateway_that_was_put_back_is_compared",
             "replication/test_timelines.py::test_a_gateway_that_was_put_back_and_became_active_is_compared_with",
             "replication/test_rejoin.py::test_a_gateway_that_went_back_in_time_is_compared",
-            "lab/test_data_faults.py::test_a_database_that_was_put_back_to_an_earlier_state",
+            "lab/test_data_faults.py::test_a_database_restored_to_an_earlier_state_is_resynchronised",
         ),
         ("restore_database",),
         not_simulated="what compares the two is the replicator, which is a model there: it would only show that the "
@@ -140,7 +140,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_FAULTS}::test_gates_delay_a_takeover_but_do_not_prevent_it",
             f"{_MORE}::test_gate_stops_blocking_a_takeover_after_three_leases",
             "unit/agent/test_api.py::test_maintenance_survives_a_restart_and_expires",
-            f"{_LAB}::test_maintenance_hands_over_and_keeps_off",
+            f"{_LAB}::test_maintenance_hands_over_and_blocks_takeover",
             f"{_CASES}::test_maintenance_postpones_a_claim_and_outlives_a_reboot",
         ),
         ("maintenance", "disk_full"),
@@ -157,7 +157,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "simulation/test_services.py::test_check_that_fails_on_both_gateways_causes_no_failover",
             f"{_MORE}::test_reference_that_is_dead_for_both_causes_no_failover",
             f"{_MORE}::test_cables_that_flap_on_both_move_the_role_ever_more_rarely",
-            f"{_LAB}::test_lan_cable",
+            f"{_LAB}::test_a_pulled_lan_cable_causes_a_failover",
             f"{_FAULTS}::test_pulled_lan_cable_causes_an_immediate_failover",
             f"{_CASES}::test_a_flapping_check_moves_the_role_ever_less_often",
         ),
@@ -169,8 +169,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The kernel keeps the other addresses when one expires: own addresses come first, and shared addresses are "
         "added as host addresses. The agent restores routes.",
         (
-            "lab/test_network.py::test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else",
-            "lab/test_shared_networks.py::test_a_frozen_agents_gateway_loses_them_and_keeps_its_own",
+            "lab/test_network.py::test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed",
+            "lab/test_shared_networks.py::test_a_frozen_agent_loses_shared_addresses_and_keeps_its_own",
             "unit/linux/test_address_lease.py::test_expiring_lease_does_not_remove_the_ports_own_network",
         ),
         ("kill_agent", "freeze_agent"),
@@ -220,7 +220,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/preflight/test_address_conflicts.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
             f"{_ASKING}::test_waiting_gateway_probes_below_the_arp_rate_limit",
             f"{_ASKING}::test_hold_probes_rarely_except_around_the_lease_end",
-            f"{_LAB}::test_known_neighbours_are_told_by_unicast_too",
+            f"{_LAB}::test_known_neighbours_get_unicast_announcements",
             "lab/test_virtual_mac.py::test_a_fail_over_changes_no_neighbours_cache",
             f"{_CASES}::test_address_conflict_triggers_one_announcement_in_ten_seconds",
             f"{_CASES}::test_a_guest_that_missed_the_announcements_is_served_again",
@@ -237,8 +237,8 @@ HARD_CASES: tuple[HardCase, ...] = (
             "simulation/test_services.py::test_random_faults_with_hanging_hooks_end_with_one_active_gateway",
             "simulation/test_services.py::test_claim_reports_whether_the_peers_services_have_stopped",
             f"lab/test_services.py::{_DEAD_AGENT}",
-            "lab/test_pppoe.py::test_it_moves_with_the_role_and_is_never_on_both",
-            "lab/test_router_advertisements.py::test_a_fail_over_takes_no_guests_router_away",
+            "lab/test_pppoe.py::test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways",
+            "lab/test_router_advertisements.py::test_a_failover_keeps_the_guests_ipv6_router",
         ),
         ("kill_services", "kill_agent", "freeze_agent"),
     ),
@@ -254,7 +254,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "replication/test_checks.py::test_a_new_partition_has_no_guard_until_it_is_armed",
             f"{_DATA}::test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain",
             "simulation/test_simulator.py::test_no_effect_depends_on_the_wall_clock",
-            "lab/test_data_faults.py::test_a_launcher_that_pauses_for_an_hour_is_begun_anew",
+            "lab/test_data_faults.py::test_a_stalled_replication_launcher_is_restarted",
             f"{_CASES}::test_write_lease_ends_before_the_address_lease",
         ),
         ("clock_database", "clock_agent"),
@@ -286,8 +286,8 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
             f"{_CLONES}::test_active_gateway_stays_active_despite_a_clone",
             f"{_CLONES}::test_clone_blocks_the_claim_after_a_hold",
-            "lab/test_clones.py::test_a_copy_of_the_disk_alone_stays_out",
-            "lab/test_clones.py::test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone",
+            "lab/test_clones.py::test_a_cloned_disk_stays_out_of_the_cluster",
+            "lab/test_clones.py::test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone",
         ),
         not_in_chaos="its pair has no third machine; the lab's tests make one",
     ),
@@ -299,7 +299,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             f"{_FAULTS}::test_agent_restarted_within_the_lease_stays_active",
             f"{_FAULTS}::test_short_freeze_causes_no_failover",
-            f"{_LAB}::test_killed_and_restarted_within_its_lease_goes_on",
+            f"{_LAB}::test_an_agent_restarted_within_its_lease_stays_active",
             f"{_LAB}::test_short_freeze_moves_nothing",
             f"{_FAULTS}::test_frozen_agent_yields_when_thawed",
         ),
@@ -311,8 +311,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Each interface answers only for its own addresses. Virtual IPs are renewed every time, aliases in turn. IPv6 "
         "addresses are usable at once, after the agent's own probe.",
         (
-            "lab/test_network.py::test_port_settings_are_made",
-            "lab/test_network.py::test_who_renews_need_not_hear_himself",
+            "lab/test_network.py::test_the_ports_sysctls_are_set",
+            "lab/test_network.py::test_a_lease_renewal_produces_no_netlink_event_for_its_own_process",
             "lab/test_network.py::test_an_ipv6_shared_address_is_usable_at_once",
             "unit/linux/test_address_lease.py::test_renewal_covers_virtual_ips_and_one_group_of_aliases",
         ),
@@ -332,7 +332,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_PREFERENCE}::test_failback_delay_doubles_after_each_short_lived_failback",
             f"{_PREFERENCE}::test_no_failback_before_the_peer_has_every_write",
             f"{_PREFERENCE}::test_refused_failback_is_retried_with_backoff",
-            f"{_LAB}::test_power_off_and_no_fail_back",
+            f"{_LAB}::test_a_power_off_fails_over_without_failback",
         ),
         ("reboot", "power_off"),
     ),
@@ -345,7 +345,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_FAULTS}::test_two_that_boot_together_end_with_one_active",
             f"{_FAULTS}::test_two_that_boot_together_never_hold_the_address_both",
             "simulation/test_changes.py::test_peer_takes_over_if_the_kernel_rejects_the_address",
-            f"{_LAB}::test_two_that_boot_together_end_with_exactly_one",
+            f"{_LAB}::test_two_gateways_that_boot_together_elect_one_active",
         ),
         ("boot_both",),
     ),
@@ -358,8 +358,8 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_FAULTS}::test_isolation_is_the_documented_limit_and_heals_alone",
             f"{_FAULTS}::test_deaf_passive_gateway_takes_over_and_the_peer_notices",
             f"{_FAULTS}::test_deaf_active_gateway_stays_active",
-            f"{_LAB}::test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals",
-            "lab/test_data.py::test_both_are_written_to_while_isolated_and_nothing_is_lost",
+            f"{_LAB}::test_a_full_partition_causes_split_brain_and_heals",
+            "lab/test_data.py::test_writes_during_a_split_brain_are_not_lost",
         ),
         ("partition",),
     ),
@@ -383,9 +383,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "It relays bytes that it cannot read. Only the agent has the keys and the database privileges. Requests on the "
         "control socket are listed, checked again, and bounded.",
         (
-            "web/test_peer.py::test_relayed_as_it_is",
-            "unit/agent/test_control_server.py::test_every_verb_of_the_client_is_served_and_no_other",
-            "unit/agent/test_control_server.py::test_strangers_are_refused",
+            "web/test_peer.py::test_message_is_relayed_unchanged",
+            "unit/agent/test_control_server.py::test_arguments_are_checked",
+            "unit/agent/test_control_server.py::test_unlisted_user_ids_are_refused",
             "unit/agent/test_control_server.py::test_rate_is_limited",
         ),
         ("kill_web", "freeze_web"),
@@ -410,9 +410,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The passive gateway pulls files with a key that can do nothing else. Devices and links that leave the tree "
         "are skipped, and secrets are never copied.",
         (
-            "lab/test_files.py::test_the_key_of_the_other_gateway_can_do_nothing_else",
-            "lab/test_files.py::test_what_never_leaves_a_gateway_and_what_is_dangerous",
-            "lab/test_files.py::test_an_older_firmware_has_a_daemon_with_a_secret_for_the_peer_alone",
+            "lab/test_files.py::test_the_peers_ssh_key_can_only_pull_files",
+            "lab/test_files.py::test_excluded_and_unsafe_files_are_not_synchronised",
+            "lab/test_files.py::test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer",
         ),
         not_simulated="the simulator has no files, and none of the processes that fetch them",
         not_in_chaos=_ATTACK,
@@ -426,7 +426,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/heartbeat/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
             "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
             f"{_LAB}::test_hostile_datagrams_change_nothing_and_cost_no_memory",
-            f"{_LAB}::test_a_recording_is_no_sign_of_life",
+            f"{_LAB}::test_replayed_heartbeats_do_not_delay_a_failover",
             f"{_HOSTILE}::test_replay_of_an_earlier_term_causes_no_failover",
             f"{_HOSTILE}::test_replay_of_earlier_agents_does_not_prevent_contact",
             f"{_HOSTILE}::test_replay_of_the_dead_active_does_not_delay_the_takeover",

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SimulatedLease:
-    """The kernel's leased address, as the agent's hand on it sees it."""
+    """The kernel's leased address, as the agent sees it."""
 
     def __init__(self, machine: Machine, address: str) -> None:
         self.machine = machine

@@ -1,4 +1,4 @@
-"""One gateway: the shipped session and decision core on a simulated kernel, and all that can happen to it."""
+"""One gateway: the real runtime and decision core on a simulated kernel, and all that can happen to it."""
 
 from __future__ import annotations
 
@@ -511,7 +511,7 @@ class Machine:
         self.world.noted(self, kind, text, evidence)
 
     def _membership(self) -> SimpleNamespace:
-        """Return what the session reads of it."""
+        """Return what the runtime reads of it."""
         return SimpleNamespace(settings=SimpleNamespace(cluster_id=CLUSTER), node_id=self.name * 32)
 
     def new_codec(self) -> Codec:

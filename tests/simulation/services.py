@@ -18,7 +18,7 @@ SILENT_LEASES = 0.75
 
 @dataclass(eq=False)
 class SimulatedServices:
-    """The process of services and hooks, as the agent's hand on it sees it."""
+    """The process of services and hooks, as the agent sees it."""
 
     machine: Machine
     delay_s: float = 0.03

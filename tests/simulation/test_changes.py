@@ -88,7 +88,7 @@ def test_short_silence_causes_no_takeover_while_addresses_differ(world: World) -
 
 @pytest.mark.parametrize("later", [0.3, 0.7, 1.1, 1.5])
 def test_unanswered_probes_are_discarded_when_addresses_change(world: World, later: float) -> None:
-    """A's agent stands still just after it took another address; B takes it amid a burst that had asked for the old."""
+    """A's agent stalls just after it changed its address. B applies the change while it probes the old one."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
     world.freeze("a")

@@ -98,7 +98,7 @@ def test_forged_arp_reply_is_also_limited_after_a_switch_restart(world: World) -
 def test_lost_probes_do_not_end_a_hold_early(seed: int) -> None:
     """Hard case ``leaving_hold``: the agent of A is dead, its kernel answers, and one frame of three is lost.
 
-    The kernel ends a lease up to 1.1 s late: so long a lost burst may make two, never before the lease's end.
+    The kernel ends a lease up to 1.1 s late: so long a lost probe round may make two, never before the lease's end.
     """
     world = World(seed)
     world.form()

@@ -146,7 +146,7 @@ def no_flapping(world: World, checks: Checks) -> None:
 
 
 def term_twice(world: World, _checks: Checks) -> None:
-    """A brain that has forgotten which counters it has used."""
+    """A decision core that has forgotten which counters it has used."""
     for counter in (7, 8, 7):
         world._do(world.machines["b"], [events.Claim(Term(counter, "b" * 32), False)])
 

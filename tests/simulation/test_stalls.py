@@ -45,7 +45,7 @@ def test_second_stall_causes_no_failover(world: World) -> None:
 
 
 def test_extended_dead_time_is_not_mistaken_for_an_own_stall(world: World) -> None:
-    """Its usual questions were due meanwhile, and are again when its burst has shown nothing."""
+    """Its usual questions were due meanwhile, and are again when its probe round has shown nothing."""
     core = world.machines["b"].core
     assert core is not None
     core.stalls.longest_s = 1.6

@@ -27,7 +27,7 @@ def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: Worl
 
 
 def test_term_reservation_counts_after_a_settings_change(world: World) -> None:
-    """The session that asked for them is gone by then."""
+    """The runtime that asked for them is gone by then."""
     machine = world.machines["b"]
     machine.writer.store.full = True
     assert machine.core is not None

@@ -1,6 +1,6 @@
 """A small world for two gateways: a heap of events, and a clock that jumps from one to the next.
 
-Two shipped sessions and decision cores, with the shipped codec and order of effects, on simulated wires, kernels,
+Two real runtimes and decision cores, with the shipped codec and order of effects, on simulated wires, kernels,
 disks and databases. Everything random comes from seeded generators, so that a seed reproduces a run to the byte.
 """
 
@@ -148,7 +148,7 @@ class World:
         return SimulatedPath(machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name])
 
     def create_arbiter_client(self, _machine: Machine) -> ArbiterClient:
-        """Return a new agent's hand on the arbiter: there is none."""
+        """Return a new agent's client of the arbiter: there is none."""
         return ArbiterClient(None)
 
     def draw(self) -> bytes:
@@ -284,7 +284,7 @@ class World:
     # What is watched ------------------------------------------------------------------------------------
 
     def performed(self, machine: Machine, effects: list[events.Effect]) -> None:
-        """Take note of what a brain wants, before it is done."""
+        """Record the effects of a decision core before they are performed."""
         for effect in effects:
             self.effects += 1
             line = f"{self.now:.6f} {machine.name} {_short(effect)}"

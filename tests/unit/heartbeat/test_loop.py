@@ -118,7 +118,7 @@ def test_a_failed_failover_says_whether_the_addresses_were_released(
     direct(loop, monkeypatch)
     core = SimpleNamespace(active=SimpleNamespace(handover=None), role=role)
     failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
-    loop._runtime = SimpleNamespace(core=core, tell=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=core, dispatch=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
     with pytest.raises(RequestRefused) as refusal:
         loop.fail_over(force=False)
     assert remedy in refusal.value.remedy
@@ -131,12 +131,12 @@ def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
     requested = threading.Event()
     active = SimpleNamespace(handover=None)
 
-    def tell(_event: Any) -> None:
+    def dispatch(_event: Any) -> None:
         active.handover = object()  # type: ignore[assignment]
         requested.set()
 
     core = SimpleNamespace(active=active, plan=SimpleNamespace(peer_name="gw-b"))
-    loop._runtime = SimpleNamespace(core=core, tell=tell)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=core, dispatch=dispatch)  # type: ignore[assignment]
     results: list[Any] = []
     first = threading.Thread(target=lambda: results.append(loop._hand_over(HandoverReason.REQUEST)))
     first.start()
@@ -266,7 +266,7 @@ def test_the_loop_is_woken_only_for_health_reports_that_matter(
     disk = Cause(CauseKind.DISK)
     health = Health()
     reports = []
-    loop._runtime = SimpleNamespace(core=SimpleNamespace(health=health), tell=reports.append)  # type: ignore[assignment]
+    loop._runtime = SimpleNamespace(core=SimpleNamespace(health=health), dispatch=reports.append)  # type: ignore[assignment]
     for bad in (False, True, False):
         loop.report_health(disk, bad)
         health.report(disk, bad, 0.0)

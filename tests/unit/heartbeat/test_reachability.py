@@ -19,7 +19,7 @@ SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_inte
 
 
 class Gateway:
-    """A session, with the wire and the kernel around it."""
+    """A runtime, with the wire and the kernel around it."""
 
     def __init__(self):
         self.runtime = runtime = runtime_of(core_at(0.0))

@@ -115,7 +115,7 @@ def tick(runtime: NodeRuntime, clock: Clock, seconds: int) -> None:
 
 
 def test_settings_change_does_not_mark_an_answering_reference_as_failed(clock: Clock) -> None:
-    """A session that is installed later than the core began has heard no reference yet: it asks first."""
+    """A runtime that is installed later than the core began has heard no reference yet: it asks first."""
     core = core_at(clock.now)
     clock.now += 100
     runtime = runtime_of(core, frozenset({"10.0.0.254"}))
@@ -204,7 +204,7 @@ def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> N
 
 
 def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
-    """The frames come a little after the session: until then nobody has been asked for the address."""
+    """The frames come a little after the runtime: until then nobody has been asked for the address."""
     core = core_at(clock.now)
     runtime = runtime_of(core)
     runtime.dispatch(events.Carrier("lan0", True))
@@ -285,7 +285,7 @@ def test_replayed_heartbeat_gets_rate_limited_answers_and_blocks_no_failover(clo
 
 
 def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
-    """Hand a session one frame, and return what the core is told of it."""
+    """Hand a runtime one frame, and return what the core is told of it."""
     handled: list[events.Event] = []
     runtime.dispatch = handled.append  # type: ignore[method-assign]
     runtime.watched["lan0"].wire = SimpleNamespace(receive=lambda: [frame])  # type: ignore[assignment]
