@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.peer.invitation import without
+from flask_hsmx_cluster.peer.nodes import without_node
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.model import Advanced, from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import RevisionState
@@ -50,7 +50,7 @@ def test_preferred_value_self_means_this_gateway() -> None:
 
 
 def test_preference_is_cleared_when_that_gateway_leaves() -> None:
-    left = without(PREFERRING, B)
+    left = without_node(PREFERRING, B)
     assert left.advanced == GOOD.advanced
     assert left.protocol < 5
 
