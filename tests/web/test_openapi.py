@@ -16,7 +16,7 @@ from hypothesis.errors import Unsatisfiable
 from flask_hsmx_cluster import values
 from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.control import VERBS
-from flask_hsmx_cluster.core.rpc.request import Argument
+from flask_hsmx_cluster.core.rpc.request import Argument, ControlRequest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.firewall.manager import _named as named_peers
 from flask_hsmx_cluster.web import api
@@ -29,6 +29,7 @@ schemathesis = pytest.importorskip("schemathesis")
 #: Requests of each operation, valid and not; the more the longer: HSMX_REST_EXAMPLES=500 tests/run web
 EXAMPLES = int(os.environ.get("HSMX_REST_EXAMPLES", "6"))
 HEADERS = {"X-HSMX-Cluster": "1"}
+REQUESTS = {request.wire_name: request for request in ControlRequest.__subclasses__()}
 
 
 class StrictAgent(FakeAgent):
@@ -36,7 +37,8 @@ class StrictAgent(FakeAgent):
 
     def answer(self, line: bytes) -> Json:
         try:
-            control_server._parse(line)
+            verb, arguments, _user = control_server._parse(line)
+            REQUESTS[verb].from_json(arguments)
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
         return super().answer(line)
