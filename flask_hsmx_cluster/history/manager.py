@@ -94,7 +94,7 @@ class HistoryManager(Manager):
     def _copy_history(self, pages: int = PAGES_PER_RUN) -> str:
         self._last_copy_at = boot_time_s()
         self._has_backlog = False
-        self._has_backlog = not self._recorder.copy_own(pages)
+        self._has_backlog = not self._recorder.copy_own_events(pages)
         peer = self._heartbeat.snapshot()["peer"]
         self._problem = self._copy_peer(peer, pages) if peer else ""
         return self._problem or ("rows are left" if self._has_backlog else "complete")
@@ -103,7 +103,7 @@ class HistoryManager(Manager):
         if peer["role"] == "unknown":
             return _describe_unreachable(peer)
         try:
-            self._has_backlog |= not any(self._recorder.copy_peer(peer["id"]) for _ in range(pages))
+            self._has_backlog |= not any(self._recorder.copy_peer_page(peer["id"]) for _ in range(pages))
         except UnknownRequest:
             return Sentence(
                 "%(peer)s runs an older version and shares no history. Its own events page shows its events.",
@@ -123,7 +123,7 @@ class HistoryManager(Manager):
         snapshot = self._heartbeat.snapshot()
         with suppress(ClusterError):  # a full disk: the jobs report it, and the stored rows can still be read
             self._recorder.sample(snapshot, only_changes=True)
-            self._recorder.copy_own(pages=2)
+            self._recorder.copy_own_events(pages=2)
             if wait:
                 self._copy_history(pages=1)
         if (peer := snapshot["peer"]) is None:

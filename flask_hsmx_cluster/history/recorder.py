@@ -74,7 +74,7 @@ class Recorder:
             if only_changes and not (role_changed or clock_jumped or (has_new_events and now - self._sampled_at > 10)):
                 return
             if last is None:
-                number, off_since = self._resume()
+                number, off_since = self._resume_after_restart()
             else:
                 number = last.id
                 off_since = last.at if now - self._sampled_at > MAX_SAMPLE_GAP_S else None
@@ -96,7 +96,7 @@ class Recorder:
             self._archive.add(self._cluster.node_id, samples=list(self.pending))
             self.pending.clear()
 
-    def _resume(self) -> tuple[int, float | None]:
+    def _resume_after_restart(self) -> tuple[int, float | None]:
         """Return the id of the previous agent's last sample, and the time of its last record. Record the start."""
         number, at = self._archive.newest("sample", self._cluster.node_id)
         if not number:
@@ -114,7 +114,7 @@ class Recorder:
             )
         return number, at
 
-    def copy_own(self, pages: int) -> bool:
+    def copy_own_events(self, pages: int) -> bool:
         """Copy new events from the node store. Return whether none is left."""
         node = self._cluster.node_id
         recorded = self._store.recorded
@@ -168,7 +168,7 @@ class Recorder:
 
     # The other gateway ----------------------------------------------------------------------------------
 
-    def copy_peer(self, node: str) -> bool:
+    def copy_peer_page(self, node: str) -> bool:
         """Copy one page of the other gateway's rows, with their times moved to this clock. Return whether none is left.
 
         :raises ClusterError: the other gateway does not answer, runs an older version, or its reply is malformed.
@@ -210,7 +210,7 @@ class Recorder:
         received = time.time()
         node = self._cluster.node_id
         with suppress(ClusterError):  # a full disk: the stored rows are still of use
-            self.copy_own(pages=2)
+            self.copy_own_events(pages=2)
         newest = self._archive.newest_ids(node)
         return {
             "newest": {"event": newest["event"], "sample": newest["sample"]},

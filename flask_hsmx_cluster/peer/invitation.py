@@ -36,7 +36,6 @@ from ..settings.revisions import RevisionState
 from ..values import write
 from . import api, inventory, pairing, pairing_api, peer_api
 from .nodes import Ends, with_node
-from .nodes import without_node as without  # noqa: F401
 from .own_facts import describe_self
 from .pairing_api import PairingRequest
 from .rpc import NOT_UNDERSTOOD, routes_between

@@ -63,7 +63,7 @@ class Book:
     def running(self) -> Sheet | None:
         return next((sheet for sheet in self.sheets if sheet.result == "running"), None)
 
-    def alarming(self) -> Sheet | None:
+    def unresolved_failure(self) -> Sheet | None:
         """Return the last failed rehearsal, unless a later one has passed or somebody has dismissed it."""
         last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
         return last if last and last.result == "failed" and last.number > self.dismissed else None

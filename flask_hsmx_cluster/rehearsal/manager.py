@@ -97,12 +97,12 @@ class RehearsalManager(Manager):
         if self._peer_id() and self._synced is None:
             self._wake(JOB)  # a gateway that has just joined
         running = book.running()
-        alarming = book.alarming()
+        unresolved_failure = book.unresolved_failure()
         return {
             "obstacles": [finding.as_dict() for finding in self._find_obstacles(status)],
             "plan": self._make_plan(status),
             "running": running.id if running else None,
-            "alarm": alarming.id if alarming else None,
+            "alarm": unresolved_failure.id if unresolved_failure else None,
             "window": self._describe_window(book),
             "sheets": [sheet.summarize() for sheet in book.sheets],
         }
@@ -156,7 +156,7 @@ class RehearsalManager(Manager):
 
     @handles(api.DismissFailure)
     def dismiss_failure(self) -> api.Dismissal:
-        if (failed := self._logbook.book.alarming()) is None:
+        if (failed := self._logbook.book.unresolved_failure()) is None:
             raise RequestRefused(Sentence("There is no alarm to dismiss."))
         self._logbook.add(Book(self._cluster_id(), dismissed=failed.number), durable=True)
         text = Sentence("The alarm of rehearsal %(number)s was dismissed.", number=failed.number)
@@ -224,7 +224,7 @@ class RehearsalManager(Manager):
             snapshot["node"] = {**node, "why": Sentence("a rehearsal tested the failover")}
 
     def alarms(self) -> Iterator[Alarm]:
-        if (failed := self._logbook.book.alarming()) is not None:
+        if (failed := self._logbook.book.unresolved_failure()) is not None:
             next_step = Sentence("Then rehearse again, or dismiss this alarm on the rehearsal page.")
             yield Alarm("rehearsal", "warning", _describe_failure(failed), joined([failed.remedy, next_step]))
 
@@ -277,7 +277,7 @@ class RehearsalManager(Manager):
             except ClusterError as error:
                 self._run = None
                 if self._logbook.book.running():
-                    self._fail(sheet, error.message, error.remedy)
+                    self._record_failure(sheet, error.message, error.remedy)
                 raise
         text = Sentence("Rehearsal %(number)s began.", number=sheet.number)
         evidence = [Sentence("The weekly window is open")] if opening else []
@@ -341,7 +341,7 @@ class RehearsalManager(Manager):
         self._logbook.add(Book(self._cluster_id(), sheets=(self._next_revision(replace(sheet, ended_at=wall_time())),)))
         self._try_exchange()
 
-    def _fail(self, sheet: Sheet, cause: str, remedy: str) -> None:
+    def _record_failure(self, sheet: Sheet, cause: str, remedy: str) -> None:
         self._record_result(
             replace(
                 sheet,
@@ -368,11 +368,11 @@ class RehearsalManager(Manager):
             running = self._logbook.book.running()
             if running is not None and running.conductor == self._cluster.node_id:
                 if not conducted:
-                    self._fail(running, describe_restart(running.first), Sentence("See the agent's log."))
+                    self._record_failure(running, describe_restart(running.first), Sentence("See the agent's log."))
             elif running is not None and (
                 running.conductor != peer or boot_time_s() - self._last_contact_at > CONDUCTOR_TIMEOUT_S
             ):
-                self._fail(running, *_describe_silence(running.first))
+                self._record_failure(running, *_describe_silence(running.first))
         return "a rehearsal is under way" if running else self._begin_if_window_is_open(datetime.now(UTC))
 
     def _begin_if_window_is_open(self, now: datetime) -> str:
@@ -393,7 +393,7 @@ class RehearsalManager(Manager):
             book = self._logbook.book
             if now >= opens + LENGTH - LAST_CHANCE and book.window and opens.isoformat() not in book.used:
                 self._logbook.add(Book(self._cluster_id(), used=(opens.isoformat(),)))
-                self._fail(self._new_sheet(book.window.fail_back, weekly=True), error.message, error.remedy)
+                self._record_failure(self._new_sheet(book.window.fail_back, weekly=True), error.message, error.remedy)
             return error.message
         return "a rehearsal has begun"
 

@@ -48,10 +48,10 @@ class ProbeRecord:
     unanswered: Count = 0
     until: Seconds = 0.0
 
-    def answers(self) -> bool:
+    def is_answering(self) -> bool:
         return bool(self.spans) and (self.unanswered <= 1 or self.until - self.spans[-1].end < SILENCE_TIMEOUT_S)
 
-    def steady_s(self) -> float:
+    def answered_for_s(self) -> float:
         """Return how long the address has answered without a gap; 0 if it is silent now."""
         return self.spans[-1].end - self.spans[-1].begin if self.spans and self.unanswered <= 1 else 0.0
 
@@ -117,7 +117,7 @@ def compute_outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, erro
         return Outage(before.address, before.port)
     last = before.spans[-1]
     spans = [replace(last, end=last.end + ahead_s, late_s=last.late_s + error_s), *after.spans]
-    ended = after.answers()
+    ended = after.is_answering()
     if not ended:
         spans.append(AnsweredSpan(after.until, after.until))
     gap_s, resolution_s = max((then.begin - first.end, first.late_s + then.early_s) for first, then in pairwise(spans))

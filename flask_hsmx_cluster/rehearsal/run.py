@@ -183,7 +183,7 @@ class Run:
             unpinged = tuple(
                 record.address
                 for record in self._read_records(new_active)
-                if not record.answers() or len(record.spans) > 1 + MAX_GAPS
+                if not record.is_answering() or len(record.spans) > 1 + MAX_GAPS
             )
             for gateway in (new_active, old_active):
                 gateway.send(SetProbe(token=token, unpinged=unpinged))
@@ -195,7 +195,9 @@ class Run:
 
             def all_answer() -> bool:
                 pairs = zip(before, self._read_records(old_active), strict=False)
-                return all(late.steady_s() >= MIN_STEADY_S for early, late in pairs if early.spans and late.method)
+                return all(
+                    late.answered_for_s() >= MIN_STEADY_S for early, late in pairs if early.spans and late.method
+                )
 
             self._wait_for(all_answer, ANSWER_TIMEOUT_S + MIN_STEADY_S)
             before = self._read_records(new_active)

@@ -281,16 +281,16 @@ class RenewalManager(Manager):
         self._peer_report = report, boot_time_s()
         if renewal is not None:
             with self._renewal_lock:
-                if self._is_ours(renewal) and renewal.is_newer_than(self._load_renewal()):
+                if self._belongs_to_this_pair(renewal) and renewal.is_newer_than(self._load_renewal()):
                     self._save(renewal)
 
-    def _is_ours(self, renewal: Renewal) -> bool:
+    def _belongs_to_this_pair(self, renewal: Renewal) -> bool:
         return {gateway.node_id for gateway in renewal.before} == {self._cluster.node_id, self._peer_id()}
 
     def _load_renewal(self) -> Renewal | None:
         """Return the renewal begun last by these two gateways."""
         renewal = self._renewals.load() if self._cluster.revision_state() is not None else None
-        return renewal if renewal is not None and self._is_ours(renewal) else None
+        return renewal if renewal is not None and self._belongs_to_this_pair(renewal) else None
 
     def failback_obstacle(self) -> str:
         """The steps of a renewal move the role themselves."""
@@ -366,7 +366,7 @@ class RenewalManager(Manager):
                     request.kind,
                     began_at,
                     own.name,
-                    (Baseline.from_report(first), Baseline.from_report(second)),
+                    (Baseline.of(first), Baseline.of(second)),
                 )
             )
         return self._inform_peer()

@@ -66,7 +66,7 @@ class Baseline:
     version: Text
 
     @classmethod
-    def from_report(cls, report: GatewayReport) -> Baseline:
+    def of(cls, report: GatewayReport) -> Baseline:
         certificate = report.certificate
         return cls(
             report.node_id,

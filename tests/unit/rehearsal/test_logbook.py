@@ -32,10 +32,13 @@ def test_only_the_newest_sheets_are_kept():
 
 def test_a_failure_is_an_alarm_until_a_rehearsal_passes_or_it_is_dismissed():
     failed = sheet(1, result="failed")
-    assert Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).alarming() == failed
-    assert Book("c", sheets=(sheet(2), failed)).alarming() is None
-    assert Book("c", dismissed=1, sheets=(failed,)).alarming() is None
-    assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).alarming().number == 2
+    assert (
+        Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).unresolved_failure()
+        == failed
+    )
+    assert Book("c", sheets=(sheet(2), failed)).unresolved_failure() is None
+    assert Book("c", dismissed=1, sheets=(failed,)).unresolved_failure() is None
+    assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).unresolved_failure().number == 2
 
 
 def test_the_logbook_survives_a_restart_but_not_a_new_cluster(tmp_path):

@@ -55,7 +55,7 @@ def make_renewal(kind: Kind = "certificate") -> Renewal:
         kind,
         "2030-01-01T00:00:00+00:00",
         "gateway-a",
-        (Baseline.from_report(make_report(B)), Baseline.from_report(make_report(A))),
+        (Baseline.of(make_report(B)), Baseline.of(make_report(A))),
     )
 
 
@@ -233,7 +233,7 @@ def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) ->
 @given(_any_report(A), st.sampled_from(KINDS))
 def test_reports_and_renewals_round_trip_through_json(report: GatewayReport, kind: Kind) -> None:
     assert read(GatewayReport, write(report)) == report
-    begun = replace(make_renewal(kind), before=(Baseline.from_report(report), Baseline.from_report(make_report(B))))
+    begun = replace(make_renewal(kind), before=(Baseline.of(report), Baseline.of(make_report(B))))
     assert Renewal.from_dict(write(begun)) == begun
     assert Renewal.from_dict(write(begun.ended("later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
