@@ -77,7 +77,7 @@ class Gateway:
         self.connection = connect(self.server.dsn)
 
     def quarantine(self) -> tuple[QuarantinedRow, ...]:
-        return tuple(stream(self.connection, Filter(state="", after=0, limit=500), longest=10_000_000))
+        return tuple(stream(self.connection, Filter(state="", after=0, limit=500), max_length=10_000_000))
 
 
 class TwoGateways:

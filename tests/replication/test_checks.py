@@ -280,7 +280,7 @@ def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
 def test_disabled_write_fence_is_armed_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
-    assert checks.unprotected(parts.connection, PARTS) == ["public.part_1"]
+    assert checks.unprotected_tables(parts.connection, PARTS) == ["public.part_1"]
 
 
 def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gateway) -> None:
@@ -421,5 +421,5 @@ def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pai
             published.table
             for published in published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
         } == {"bill"}
-        assert checks.unprotected(connection, declared) == []
+        assert checks.unprotected_tables(connection, declared) == []
         replicator.close()

@@ -52,7 +52,7 @@ def test_two_archives_within_one_second_stay_separate(pair: Pair) -> None:
             with connection.transaction():
                 archived_copies.rotate(connection)
                 archived_copies.keep(connection, [("pg_catalog", "pg_am")])
-        assert [archive.current for archive in archived_copies.sets(connection)] == [True, False, False]
+        assert [archive["current"] for archive in archived_copies.sets(connection)] == [True, False, False]
 
 
 def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:

@@ -94,7 +94,7 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
     gateways.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM p2")
-    assert not checks.unprotected(gateways.b.connection, gateways.scope)
+    assert not checks.unprotected_tables(gateways.b.connection, gateways.scope)
     assert not subscriptions.pending_statements(gateways.b.connection, gateways.scope)
 
 

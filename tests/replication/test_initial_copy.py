@@ -123,10 +123,10 @@ def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
 @pytest.mark.parametrize(
     ("owner", "name"),
     [
-        (follow, "_archive"),
+        (follow, "_archive_tables"),
         (initial_copy.Copy, "plan"),
-        (follow, "_clear"),
-        (initial_copy.Copy, "leave_indexes"),
+        (follow, "_clear_tables"),
+        (initial_copy.Copy, "suspend_indexes"),
         (initial_copy.Copy, "run"),
         (initial_copy.Copy, "_count"),
         (follow, "complete_indexes"),

@@ -80,9 +80,9 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         gateway = Side(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
-        (row,) = stream(connection, Filter(state="", after=0, limit=10), longest=1000)
+        (row,) = stream(connection, Filter(state="", after=0, limit=10), max_length=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
-        assert [(copied.table, copied.copy) for copied in archived_copies.sets(connection)[0].listed] == [
+        assert [(copied["table"], copied["copy"]) for copied in archived_copies.sets(connection)[0]["listed"]] == [
             ("public.voucher",) * 2
         ]
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):

@@ -18,7 +18,8 @@ from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.quarantine import archived_copies
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker_api import Follow, StandBy
+from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
+from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
 from .side import NODE_IDS, Side, boot_time_s, wait_until
@@ -269,14 +270,14 @@ def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
 ) -> None:
     gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
-    left.forget(gateway.server.dsn, "c" * 32)
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id="c" * 32))
     assert slots(gateway)
     assert schema.installed(gateway.connection)
-    left.forget(gateway.server.dsn, NODE_IDS[0])
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     assert not slots(gateway)
     assert not schema.installed(gateway.connection)
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")
-    left.forget(gateway.server.dsn, NODE_IDS[0])
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     gateway.close()
     left.close()
 
@@ -304,8 +305,8 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
         gateway.close()
 
 
-@pytest.mark.parametrize("verb", ["forget", "stand_by"])
-def test_leaving_ends_a_running_copy(pair: Pair, verb: str) -> None:
+@pytest.mark.parametrize("request_type", [LeaveCluster, StandBy])
+def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster | StandBy]) -> None:
     """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
     a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
     b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
@@ -316,9 +317,9 @@ def test_leaving_ends_a_running_copy(pair: Pair, verb: str) -> None:
         host.execute("INSERT INTO voucher VALUES (3)")
         replicator.following.begin(PeerToFollow(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
         wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
-        getattr(replicator, verb)(b.server.dsn, b.node_id)
+        ReplicatorDispatcher(replicator).dispatch(request_type(dsn=b.server.dsn, node_id=b.node_id))
     wait_until(lambda: not replicator.following.under_way())
-    if verb == "forget":
+    if request_type is LeaveCluster:
         assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == []
@@ -340,16 +341,17 @@ def test_leaving_archives_the_quarantine(pair: Pair) -> None:
                    jsonb_build_object('id', %s::int))""",
             (NODE_IDS[0], number),
         )
-        left.forget(gateway.server.dsn, NODE_IDS[0])
+        left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
     (kept,) = archived_copies.sets(gateway.connection)
+    schema_name = kept["name"]
     rows = [
-        gateway.connection.execute(f'SELECT new_row FROM {kept.name}."{copied.copy}"').fetchall()
-        for copied in kept.listed
+        gateway.connection.execute(f'SELECT new_row FROM {schema_name}."{copy}"').fetchall()
+        for copy in (copied["copy"] for copied in kept["listed"])
     ]
-    assert {copied.table for copied in kept.listed} == {"hsmx_cluster.quarantine"}
+    assert {copied["table"] for copied in kept["listed"]} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
     schema.install(gateway.connection, NODE_IDS[0], "")
-    left.forget(gateway.server.dsn, NODE_IDS[0])
-    assert len(archived_copies.sets(gateway.connection)[0].listed) == 2, "an empty one is not kept"
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    assert len(archived_copies.sets(gateway.connection)[0]["listed"]) == 2, "an empty one is not kept"
     gateway.close()
     left.close()
