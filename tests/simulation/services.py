@@ -17,8 +17,8 @@ SILENT_LEASES = 0.75
 
 
 @dataclass(eq=False)
-class Followers:
-    """The process of services and hooks, as the agent's hand on it sees it."""
+class SimulatedServices:
+    """The process of services and hooks, as the agent sees it."""
 
     machine: Machine
     delay_s: float = 0.03
@@ -60,9 +60,9 @@ class Followers:
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        found = self.inbox
+        messages = self.inbox
         self.inbox = []
-        return found
+        return messages
 
     def end(self) -> None:
         """The process ends with its agent."""
