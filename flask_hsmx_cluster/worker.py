@@ -1,6 +1,6 @@
 """The base of every worker process: its command line, and its socket to the agent, with one JSON line a message.
 
-A worker has two sockets. The *prompt* one carries the requests that a failover waits for, in order. The *patient* one
+A worker has two sockets. The *fast* one carries the requests that a failover waits for, in order. The *slow* one
 carries all others. A closed socket means that the other end has gone. The agent's end is :mod:`.agent.workers`.
 """
 
@@ -13,7 +13,6 @@ import socket
 import sys
 import threading
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any, NotRequired, TypedDict
 
 from . import logs
@@ -28,9 +27,6 @@ DESCRIPTORS = "HSMX_AGENT_FDS"
 LOG_LEVEL = logs.LEVEL
 #: Longest line either way, bytes; a worker sends none that is longer.
 LONGEST_LINE = 4 * 1024 * 1024
-#: ``-m`` looks into the present directory first: a firmware's own ``code.py`` or ``queue.py`` would be taken for
-#: Python's. A package that is not installed may be found there only.
-_INSTALLED = Path(__file__).parents[1].name in ("site-packages", "dist-packages")
 
 
 class Answer(TypedDict):
@@ -102,7 +98,7 @@ class WorkerDispatcher(Dispatcher[WorkerRequest[Any]]):
 
 
 def sockets_to_agent() -> tuple[AgentSocket, AgentSocket]:
-    """Return the prompt and the patient line of this process, and set up its log.
+    """Return the fast and the slow socket of this process, and set up its log.
 
     Ends the process if it was not started by the agent.
     """
@@ -110,10 +106,5 @@ def sockets_to_agent() -> tuple[AgentSocket, AgentSocket]:
     given = os.environ.pop(DESCRIPTORS, "").split(",")
     if len(given) != 2 or not all(part.isdigit() for part in given):
         sys.exit("This process is started by the agent.")
-    prompt, patient = (AgentSocket(int(part)) for part in given)
-    return prompt, patient
-
-
-def command(module: str) -> list[str]:
-    """Return the command that runs a module with this Python."""
-    return [sys.executable, *(["-P"] if _INSTALLED else []), "-m", module]
+    fast, slow = (AgentSocket(int(part)) for part in given)
+    return fast, slow

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from ..core.health.status import PathStatus
 from ..core.settings.keys import Key
@@ -55,9 +55,9 @@ class Cluster:
     def __init__(
         self, config: AgentConfig, store: NodeStore, heartbeat: HeartbeatService, setter: AddressSetter | None = None
     ) -> None:
-        self.config = config
-        self.store = store
-        self.heartbeat = heartbeat
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
         #: Held while heads are read, changed and stored; never while the other gateway is asked.
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
@@ -66,8 +66,6 @@ class Cluster:
         #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
         self.foreign = False
         self._copied = False  # like ``foreign``, but also outside of a cluster
-        #: The PPPoE sessions that the peer reported last.
-        self.peer_sessions: list[dict[str, Any]] = []
         #: Kinds of links that drop large packets while another one carries them.
         self.avoided: frozenset[str] = frozenset()
 
@@ -76,12 +74,12 @@ class Cluster:
     def identify(self) -> None:
         """Find out whether this machine is the one that the node store belongs to."""
         former = self.foreign
-        self._copied = not self.store.identify(self.machine_id(), self._macs())
+        self._copied = not self._store.identify(self.machine_id(), self._macs())
         # An agent may have run in the firmware image. That matters only for a cluster member.
-        member = self.store.revision_state() is not None or self.store.joining() is not None
+        member = self._store.revision_state() is not None or self._store.joining() is not None
         self.foreign = self._copied and member
         if self.foreign and not former:
-            self.store.record(
+            self._store.record(
                 "foreign_machine",
                 "critical",
                 Sentence("This gateway's node store was written on another machine: it stays out of the cluster."),
@@ -95,28 +93,28 @@ class Cluster:
 
     def renew_identity(self) -> None:
         """Give this gateway another node id; it is in no cluster."""
-        self.store.reset_identity(self.machine_id(), self._macs())
+        self._store.reset_identity(self.machine_id(), self._macs())
         self.foreign = self._copied = False
 
     def machine_id(self) -> str:
-        return machine_id(Path(self.config.state_dir))
+        return machine_id(Path(self._config.state_dir))
 
     def _macs(self) -> dict[str, str]:
         return {
             str(port["name"]): str(port["mac"])
-            for port in self.heartbeat.ports()
+            for port in self._heartbeat.ports()
             if port["mac"] and port["kind"] == _CARD
         }
 
     @property
     def node_id(self) -> str:
-        return self.store.node_id
+        return self._store.node_id
 
     # -- state ------------------------------------------------------------------------------------------------
 
     def revision_state(self) -> RevisionState | None:
         """Return the settings revisions, or None outside of a cluster."""
-        return None if self.foreign else self.store.revision_state()
+        return None if self.foreign else self._store.revision_state()
 
     def require_revision_state(self) -> RevisionState:
         """Return the settings revisions.
@@ -171,7 +169,7 @@ class Cluster:
         if asker.is_loopback:
             return loopback
         revision_state = self.revision_state()
-        joining = self.store.joining()
+        joining = self._store.joining()
         revisions = [revision_state.applied, revision_state.prepared, revision_state.there] if revision_state else []
         revisions += [joining[0]] if joining else []
         return any(
@@ -193,11 +191,11 @@ class Cluster:
 
     def role(self) -> str:
         """Return ``standalone``, ``passive`` or ``active``."""
-        return self.heartbeat.role
+        return self._heartbeat.role
 
     def signing_key(self) -> Key:
         """Return the key that signs."""
-        keys = self.store.keys()
+        keys = self._store.keys()
         if not keys:
             raise RequestRefused(
                 Sentence("This gateway has no cluster key."), Sentence("Leave the cluster, and join it again.")
@@ -207,20 +205,20 @@ class Cluster:
     @property
     def replaced(self) -> bool:
         """Whether the cluster has gone on without this gateway: its own key is a retired one."""
-        return not self.foreign and self._retired(self.store.keys())
+        return not self.foreign and self._retired(self._store.keys())
 
     def _retired(self, keys: Sequence[Key]) -> bool:
-        return not set(keys).isdisjoint(self.store.retired_keys())
+        return not set(keys).isdisjoint(self._store.retired_keys())
 
     def membership(
         self, revision_state: RevisionState | None = None, keys: Sequence[Key] = (), claim: bool = False
     ) -> Membership | None:
         """Return the membership for the heartbeat loop; None outside of a cluster, or after a replacement."""
         revision_state = revision_state or self.revision_state()
-        keys = tuple(keys) or self.store.keys()
+        keys = tuple(keys) or self._store.keys()
         if revision_state is None or self._retired(keys):
             return None
-        known = (*self.store.keys(), *self.store.retired_keys())
+        known = (*self._store.keys(), *self._store.retired_keys())
         return Membership(
             node_id=self.node_id,
             settings=revision_state.applied.settings,
@@ -264,8 +262,8 @@ class Cluster:
         wanted = interfaces_config.stated(revision_state.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
-                self.heartbeat.apply(self.membership(revision_state, keys or (), claim))
-                self.store.save_revision_state(revision_state, keys)
+                self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
+                self._store.save_revision_state(revision_state, keys)
             except BaseException:
                 self._restore(former)
                 raise
@@ -277,7 +275,7 @@ class Cluster:
         """Apply the membership again, so that the decision core learns which workers take part in a takeover."""
         with self.state_lock:
             if (membership := self.membership()) is not None:
-                self.heartbeat.apply(membership)
+                self._heartbeat.apply(membership)
 
     def _reapply_shared(self, former: Addresses, present: Addresses) -> None:
         """Apply shared addresses again: they are host addresses only while an own address is in their network."""
@@ -286,17 +284,17 @@ class Cluster:
         if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
             return
         try:
-            self.heartbeat.apply(membership)
+            self._heartbeat.apply(membership)
         except ClusterError as error:  # too late for a rollback
-            self.store.record(
+            self._store.record(
                 "apply_failed", "warning", Sentence("The virtual IPs could not be applied again."), [error.message]
             )
 
     def _restore(self, former: Membership | None) -> None:
         try:
-            self.heartbeat.apply(former)
+            self._heartbeat.apply(former)
         except ClusterError as error:
-            self.store.record(
+            self._store.record(
                 "restore_failed", "critical", Sentence("The former settings could not be restored."), [error.message]
             )
 
@@ -307,8 +305,8 @@ class Cluster:
         """
         former = self.membership()
         try:
-            self.heartbeat.apply(None)
-            self.store.forget_cluster()
+            self._heartbeat.apply(None)
+            self._store.forget_cluster()
         except BaseException:
             self._restore(former)
             raise
@@ -318,14 +316,14 @@ class Cluster:
 
     def withdraw(self) -> None:
         """Release everything, as the cluster goes on without this gateway. It stays out until it has left."""
-        self.heartbeat.apply(None)  # before a disk, or a change that is under way, is waited for
+        self._heartbeat.apply(None)  # before a disk, or a change that is under way, is waited for
         with self.state_lock:
             if self.replaced:
                 return
-            self.heartbeat.apply(None)
-            self.store.retire_own_keys()
+            self._heartbeat.apply(None)
+            self._store.retire_own_keys()
         found = Replaced()
-        self.store.record("was_replaced", "critical", found.message, [found.remedy])
+        self._store.record("was_replaced", "critical", found.message, [found.remedy])
 
     def restore_own_addresses(self) -> str:
         """Bring this gateway's own addresses in line with the settings in force; return what was done, in words."""
@@ -344,7 +342,7 @@ class Cluster:
             revision_state = self.revision_state()
             if revision_state is not None and revision_state.prepared is not None:
                 try:
-                    self.store.save_revision_state(drop_prepared(revision_state))
+                    self._store.save_revision_state(drop_prepared(revision_state))
                 except StoreError as error:
                     log.error("An interrupted change of the settings was not dropped: %s", error.message)
 
@@ -353,11 +351,11 @@ class Cluster:
     def own_info(self) -> PeerInfo:
         return PeerInfo(
             self.node_id,
-            self.config.node_name,
-            self.config.firmware_version,
+            self._config.node_name,
+            self._config.firmware_version,
             __version__,
             PROTOCOL,
-            self.config.http_port,
+            self._config.http_port,
         )
 
 

@@ -131,10 +131,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
     arbiter_config = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
-    arbiter = ArbiterClient(
-        ArbiterProcess(config.log_level) if arbiter_config else None,
-        arbiter_config is not None and arbiter_config.required,
-    )
+    arbiter_worker = ArbiterProcess(config.log_level) if arbiter_config else None
+    arbiter = ArbiterClient(arbiter_worker, arbiter_config is not None and arbiter_config.required)
     loop = HeartbeatLoop(
         writer,
         TermMemory.of(config.state_dir),
@@ -232,8 +230,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs.stop()
     services.stop()
     files.stop()
-    if arbiter.link is not None:
-        arbiter.link.stop()
+    if arbiter_worker is not None:
+        arbiter_worker.stop()
     replicator.stop()
     writer.close()
     if startup is not None:

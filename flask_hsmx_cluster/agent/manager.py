@@ -7,7 +7,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 from ..alarms import Alarm, AlarmRegistry
 from ..core.health.snapshot import Snapshot
@@ -140,9 +140,7 @@ class WorkerManager(Manager, Generic[W]):
         self._worker = worker
         self._started = started
         self._lock = threading.Lock()  # held while the worker is started or configured
-        self._in_force: dict[str, Any] | None = None  # the configuration that the worker has accepted
         self._problem: ClusterError | None = None
-        self._shown: dict[str, Any] = {}  # the worker's last reply to ``look``
 
     def start(self) -> None:
         """Set the worker up before the gateway can become active. After a failure the job tries again."""
@@ -170,16 +168,6 @@ class WorkerManager(Manager, Generic[W]):
         """Start the worker unless it runs; return whether it was started."""
         if self._worker.alive():
             return False
-        self._in_force = None
         self._worker.start()
         self._started()
         return True
-
-    def _configure(self, setup: dict[str, Any], timeout_s: float, **options: Any) -> None:
-        self._worker.ask("configure", timeout_s, setup=setup, **options)
-        self._in_force = setup
-
-
-def problem_status(problem: ClusterError | None) -> dict[str, str]:
-    """Return a manager's problem as the verb ``status`` shows it."""
-    return {"problem": problem.message if problem else "", "remedy": problem.remedy if problem else ""}

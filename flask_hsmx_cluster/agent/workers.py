@@ -1,6 +1,6 @@
 """The agent's handles on its worker processes. The workers' end is :mod:`..worker`.
 
-Each worker has two sockets. The heartbeat loop uses the *prompt* one and never blocks. Other threads use the *patient*
+Each worker has two sockets. The heartbeat loop uses the *fast* one and never blocks. Other threads use the *slow*
 one and wait for replies. A job restarts a dead worker; until then all requests fail.
 """
 
@@ -13,8 +13,7 @@ import os
 import socket
 import subprocess
 import threading
-from collections.abc import Callable, Iterable
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from ..core.rpc.client import result_from_dict
 from ..core.rpc.request import Reply, WorkerRequest, unchecked_reply
@@ -22,13 +21,11 @@ from ..errors import ClusterError, RequestRefused
 from ..linux.clock import boot_time_s
 from ..linux.interpreter import module_command
 from ..sentence import Sentence, restored
+from ..values import Json
 from ..worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
 RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u hsmx-cluster-agent`.")
-T = TypeVar("T")
-#: Default timeout of a request on the patient socket, s.
-ASK_TIMEOUT_S = 20.0
 #: Processes that talk to the outside run without the agent's capabilities.
 BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
 
@@ -53,18 +50,18 @@ class WorkerProcess:
     def __init__(self, log_level: str = "INFO") -> None:
         self._log_level = log_level
         self._process: subprocess.Popen[bytes] | None = None
-        self._prompt: socket.socket | None = None
-        self._patient: socket.socket | None = None
+        self._fast: socket.socket | None = None
+        self._slow: socket.socket | None = None
         self._lines = b""
         self._answers = b""
         self._numbers = itertools.count(1)
-        self._asking = threading.Lock()
+        self._slow_lock = threading.Lock()
 
     # -- the process ------------------------------------------------------------------------------------------
 
     def alive(self) -> bool:
         """Return whether the process runs and its sockets are open."""
-        return self._process is not None and self._process.poll() is None and None not in (self._prompt, self._patient)
+        return self._process is not None and self._process.poll() is None and None not in (self._fast, self._slow)
 
     def start(self) -> None:
         """Start the process, in place of one that has ended."""
@@ -82,17 +79,17 @@ class WorkerProcess:
         for _ours, far in pairs:
             far.close()
         self._lines = self._answers = b""
-        self._patient = pairs[1][0]
-        prompt = pairs[0][0]
-        prompt.setblocking(False)
-        self._prompt = prompt
+        self._slow = pairs[1][0]
+        fast = pairs[0][0]
+        fast.setblocking(False)
+        self._fast = fast
 
     def stop(self) -> None:
         """Stop the process. Pending requests may be lost."""
-        for connection in (self._prompt, self._patient):
+        for connection in (self._fast, self._slow):
             if connection is not None:
                 connection.close()
-        self._prompt = self._patient = None
+        self._fast = self._slow = None
         if self._process is not None:
             self._process.terminate()
             try:
@@ -105,47 +102,40 @@ class WorkerProcess:
     # -- for the heartbeat loop -------------------------------------------------------------------------------
 
     def fileno(self) -> int | None:
-        """Return the descriptor on which the loop waits for answers; None while the child is down."""
-        prompt = self._prompt
-        return None if prompt is None else prompt.fileno()
+        """Return the descriptor on which the loop waits for answers; None while the worker is down."""
+        fast = self._fast
+        return None if fast is None else fast.fileno()
 
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
         """Send a request on the fast socket without waiting; False if it cannot even be sent.
 
         :param at: the boot time to which it refers, s; now, if None.
         """
-        return self.send_by_name(request.wire_name, at, **request.to_json())
-
-    def send_by_name(self, verb: str, at: float | None = None, **arguments: Any) -> bool:
-        """Ask for something and go on; False if it cannot even be sent.
-
-        :param at: the boot time to which it refers, s; now, if None.
-        """
-        prompt = self._prompt
-        if prompt is None:
+        fast = self._fast
+        if fast is None:
             return False
         at = boot_time_s() if at is None else at
-        message = {"id": next(self._numbers), "verb": verb, "at": at, "arguments": arguments}
+        message = {"id": next(self._numbers), "verb": request.wire_name, "at": at, "arguments": request.to_json()}
         try:
-            prompt.send(json.dumps(message).encode() + b"\n")
+            fast.send(json.dumps(message).encode() + b"\n")
         except OSError:  # it has died, or hangs and its queue is full
             return False
         return True
 
     def receive(self) -> list[dict[str, Any]] | None:
-        """Return the messages that have come in; None when the child has gone."""
-        prompt = self._prompt
-        if prompt is None:
+        """Return the messages that have come in; None when the worker has gone."""
+        fast = self._fast
+        if fast is None:
             return None
         try:
-            data = prompt.recv(65536)
+            data = fast.recv(65536)
         except BlockingIOError:
             return []
         except OSError:
             data = b""
         if not data or len(self._lines) > LONGEST_LINE:
-            self._prompt = None
-            prompt.close()
+            self._fast = None
+            fast.close()
             return None
         *lines, self._lines = (self._lines + data).split(b"\n")
         try:
@@ -157,10 +147,10 @@ class WorkerProcess:
     def distrust(self) -> None:
         """Treat the worker as dead after a malformed message, so that it is restarted."""
         log.error("%s sent an invalid message and will be restarted.", self.NAME)
-        prompt = self._prompt
-        self._prompt = None
-        if prompt is not None:
-            prompt.close()
+        fast = self._fast
+        self._fast = None
+        if fast is not None:
+            fast.close()
 
     # -- for other threads ------------------------------------------------------------------------------------
 
@@ -168,24 +158,21 @@ class WorkerProcess:
         """Send a request on the slow socket, and return its reply.
 
         :param timeout_s: instead of the one that the request declares.
-        """
-        timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
-        return unchecked_reply(request, self.ask(request.wire_name, timeout_s, **request.to_json()))
-
-    def ask(self, verb: str, timeout_s: float = ASK_TIMEOUT_S, **arguments: Any) -> dict[str, Any]:
-        """Ask for something and return the result.
-
         :raises WorkerDown: it does not run, or did not answer in time.
         :raises RequestRefused: that is too much to ask for.
         :raises ClusterError: what it answered.
         """
-        if not self._asking.acquire(timeout=timeout_s):
+        timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
+        return unchecked_reply(request, self._exchange(request.wire_name, request.to_json(), timeout_s))
+
+    def _exchange(self, verb: str, arguments: Json, timeout_s: float) -> Json:
+        if not self._slow_lock.acquire(timeout=timeout_s):
             raise self.Down(
                 Sentence("%(name)s was busy for %(seconds)s s.", name=self.WHAT, seconds=f"{timeout_s:.0f}"), self.LOOK
             )
         try:
-            patient = self._patient
-            if patient is None:
+            slow = self._slow
+            if slow is None:
                 raise self.Down(Sentence("%(name)s is not running.", name=self.NAME), RESTARTS)
             number = next(self._numbers)
             message = {"id": number, "verb": verb, "at": boot_time_s(), "within_s": timeout_s, "arguments": arguments}
@@ -196,12 +183,12 @@ class WorkerProcess:
                     Sentence("Request less at a time."),
                 )
             try:
-                patient.settimeout(timeout_s)
-                patient.sendall(line)
-                return result_from_dict(self._answer(patient, number))
+                slow.settimeout(timeout_s)
+                slow.sendall(line)
+                return result_from_dict(self._read_reply(slow, number))
             except ValueError:
-                self._patient = None
-                patient.close()
+                self._slow = None
+                slow.close()
                 raise self.Down(Sentence("%(name)s sent an invalid answer.", name=self.NAME), RESTARTS) from None
             except TimeoutError:
                 raise self.Down(
@@ -211,36 +198,24 @@ class WorkerProcess:
                     self.LOOK,
                 ) from None
             except OSError:
-                self._patient = None  # the stream is out of step
-                patient.close()
+                self._slow = None  # the stream is out of step
+                slow.close()
                 raise self.Down(Sentence("%(name)s has stopped.", name=self.NAME), RESTARTS) from None
         finally:
-            self._asking.release()
+            self._slow_lock.release()
 
-    def _answer(self, patient: socket.socket, number: int) -> dict[str, Any]:
+    def _read_reply(self, slow: socket.socket, number: int) -> dict[str, Any]:
         """Read the reply to a request, skipping late replies to earlier ones."""
         while True:
             while b"\n" not in self._answers:
-                data = patient.recv(65536)
+                data = slow.recv(65536)
                 if not data or len(self._answers) > LONGEST_LINE:
                     raise OSError("closed")
                 self._answers += data
             line, _, self._answers = self._answers.partition(b"\n")
-            found = parse_message(line)
-            if found.get("id") == number:
-                return found
-
-
-def understood(child: WorkerProcess | None, read: Callable[[dict[str, Any]], Iterable[T]]) -> list[T] | None:
-    """Return the received messages, parsed by ``read``; None if the worker has gone or sent nonsense."""
-    messages = child.receive() if child else None
-    if messages is None or child is None:
-        return None
-    try:
-        return [item for message in messages for item in read(message)]
-    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
-        child.distrust()  # the loop, which keeps the addresses, must not end with it
-        return None
+            message = parse_message(line)
+            if message.get("id") == number:
+                return message
 
 
 def parse_message(line: bytes) -> dict[str, Any]:
@@ -249,18 +224,9 @@ def parse_message(line: bytes) -> dict[str, Any]:
     :raises ValueError: it is malformed.
     """
     try:
-        found = json.loads(line)
+        message = json.loads(line)
     except RecursionError:
         raise ValueError("nested too deeply") from None
-    if not isinstance(found, dict):
+    if not isinstance(message, dict):
         raise ValueError("no message")
-    return dict(restored(found, found.pop("sentences", None)))
-
-
-def __getattr__(name: str) -> Any:
-    from importlib import import_module
-
-    for prefix, feature in (("Replicator", "replication"), ("Files", "files"), ("Services", "services"), ("Arbiter", "arbiter")):
-        if name.startswith(prefix):
-            return getattr(import_module(f"flask_hsmx_cluster.{feature}.process"), name)
-    raise AttributeError(name)
+    return dict(restored(message, message.pop("sentences", None)))

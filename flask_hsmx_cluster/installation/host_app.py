@@ -17,12 +17,13 @@ import click
 from flask import Flask, current_app
 from flask.cli import ScriptInfo
 
-from .. import extension, worker
+from .. import extension
 from ..agent.config import AgentConfig
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.health.status import Status
 from ..core.web.state import EXTENSION_KEY
 from ..errors import ClusterError, ConfigError, Finding
+from ..linux.interpreter import module_command
 from ..sentence import printable_only
 from ..settings.redaction import redacted, secrets_in
 from ..startup.config import LAST_GOOD, AppConfig, read_saved
@@ -160,7 +161,7 @@ def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
 @contextmanager
 def _time_limit(args: Sequence[str]) -> Iterator[None]:
     """Become ``hsmx-cluster`` if the block takes too long. No exception would end a wait inside a database driver."""
-    command = [*worker.command("flask_hsmx_cluster.cli"), *args]
+    command = [*module_command("flask_hsmx_cluster.cli"), *args]
     timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
     timer.start()
     try:

@@ -8,10 +8,10 @@ import subprocess
 from contextlib import suppress
 from typing import BinaryIO
 
-from .. import worker
 from ..agent.workers import BARE, parse_message
 from ..linux import file_io
 from ..linux.clock import boot_time_s
+from ..linux.interpreter import module_command
 from ..sentence import Sentence
 from .config import Target
 from .message import Message
@@ -45,7 +45,7 @@ class SenderProcess:
                 request.write(json.dumps(arguments).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
-                    [*BARE, *worker.command("flask_hsmx_cluster.notify")],
+                    [*BARE, *module_command("flask_hsmx_cluster.notify")],
                     stdin=request,
                     stdout=self._output,
                     start_new_session=True,

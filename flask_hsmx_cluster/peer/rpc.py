@@ -6,7 +6,6 @@ import json
 import logging
 import threading
 from collections import Counter, deque
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -41,12 +40,10 @@ from .http_client import PeerRoute
 #: The answer to an unknown request. Never reword it: peers of every version compare this text.
 NOT_UNDERSTOOD = Sentence("The other gateway does not understand the request.")
 log = logging.getLogger(__name__)
-#: A handler takes the sender's node id and the arguments, and returns the result.
-Handler = Callable[[str, Json], Json]
 #: Maximum number of retries after a challenge.
 MAX_CHALLENGES = 2
 #: Number of cached replies. A request is repeated over another link if its reply was lost.
-ANSWERS_KEPT = 8
+MAX_CACHED_ANSWERS = 8
 
 
 class UnreadableReply(RequestRefused):
@@ -91,20 +88,14 @@ class PeerRPC:
         self._lock = threading.Lock()
         self._receiver: Receiver | None = None
         self._incarnations: dict[str, bytes] = {}
-        self._handlers: dict[str, tuple[Handler, bool]] = {}
-        self._answered: deque[tuple[bytes, str, bytes]] = deque(maxlen=ANSWERS_KEPT)  # request, from where, answer
+        self._answered: deque[tuple[bytes, str, bytes]] = deque(
+            maxlen=MAX_CACHED_ANSWERS
+        )  # request, from where, answer
         #: Refused sealed messages by reason.
         self.refused: Counter[SealProblem] = Counter()
         self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
 
-    def handle(self, verb: str, handler: Handler, strangers: bool = False) -> None:
-        """Register the handler of a verb.
-
-        :param strangers: also from a node that knows the cluster key but is not in the settings.
-        """
-        self._handlers[verb] = handler, strangers
-
-    # -- asking -----------------------------------------------------------------------------------------------
+    # -- sending ----------------------------------------------------------------------------------------------
 
     def peer(self, revision_state: RevisionState | None = None) -> Recipient:
         """Return the peer as a recipient.
@@ -137,39 +128,6 @@ class PeerRPC:
             candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
         return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(candidates)), self._store.keys())
 
-    def ask(
-        self,
-        verb: str,
-        timeout_s: float = 5.0,
-        repeatable: bool = True,
-        target: Recipient | None = None,
-        **arguments: Any,
-    ) -> Json:
-        """Ask the other agent and return its result.
-
-        :param repeatable: False for what must not be carried out twice.
-        :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
-        :raises ClusterError: the peer's error.
-        """
-        return self._exchange(verb, arguments, timeout_s, repeatable, target)
-
-    def _exchange(
-        self, verb: str, arguments: Json, timeout_s: float, repeatable: bool, target: Recipient | None
-    ) -> Json:
-        target = target or self.peer()
-        named = {"user": user.current()} if user.current() else {}
-        payload = json.dumps(self._envelope({"verb": verb, "arguments": arguments, **named})).encode()
-        answer = self._ask_sealed(target, payload, timeout_s, repeatable)
-        try:
-            data = read_json(answer)
-            self._note(target.node_id, data)
-            return result_from_dict(data)
-        except (ValueError, AttributeError):
-            raise PeerUnavailable(
-                Sentence("The other gateway's answer cannot be read."),
-                Sentence("Check that both gateways run the same version."),
-            ) from None
-
     def send(self, request: PeerRequest[Reply], timeout_s: float | None = None, to: Recipient | None = None) -> Reply:
         """Send a request to the other agent, and return its checked reply.
 
@@ -180,20 +138,32 @@ class PeerRPC:
         :raises UnreadableReply: the reply does not fit its declared type.
         :raises ClusterError: the peer's error.
         """
+        recipient = to or self.peer()
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
+        named = {"user": user.current()} if user.current() else {}
+        message = self._add_own_info({"verb": request.wire_name, "arguments": request.to_json(), **named})
+        answer = self._send_sealed(recipient, json.dumps(message).encode(), timeout_s, request.is_repeatable)
+        result = self._read_result(recipient, answer)
         try:
-            data = self._exchange(request.wire_name, request.to_json(), timeout_s, request.is_repeatable, to)
-        except RequestRefused as error:
-            if error.message == NOT_UNDERSTOOD:
-                raise UnknownRequest(error.message, error.remedy) from None
-            raise
-        try:
-            return request.read_reply(data)
+            return request.read_reply(result)
         except ValueError as error:
             log.debug("The reply to %s cannot be read: %s", request.wire_name, error)
             raise UnreadableReply() from None
 
-    def _ask_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
+    def _read_result(self, sender: Recipient, answer: bytes) -> Json:
+        try:
+            data = read_json(answer)
+            self._store_peer_info(sender.node_id, data)
+            return result_from_dict(data)
+        except RequestRefused as error:
+            if error.message == NOT_UNDERSTOOD:
+                raise UnknownRequest(error.message, error.remedy) from None
+            raise
+        except (ValueError, AttributeError):
+            unreadable = UnreadableReply()
+            raise PeerUnavailable(unreadable.message, unreadable.remedy) from None
+
+    def _send_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         key = target.keys[0]
         own_id = self._cluster.node_id
         path = self._config.peer_path
@@ -237,21 +207,21 @@ class PeerRPC:
             retired = open_retired(data, () if foreign else store.retired_keys())
             if retired is not None:
                 self._count(SealProblem.RETIRED_KEY)
-                return receiver.seal_answer(retired, json.dumps(_refused(Replaced())).encode())
+                return receiver.seal_answer(retired, json.dumps(_refusal_message(Replaced())).encode())
             request = receiver.open_request(data, () if foreign else store.keys())
         except SealRefused as refused:
-            if refused.refusal is SealProblem.REPLAY and (answer := self._lost_answer(data, address)):
+            if refused.refusal is SealProblem.REPLAY and (answer := self._cached_answer(data, address)):
                 return answer
             self._count(refused.refusal)
             raise RequestRefused(Sentence("The message is not accepted.")) from None
         if request.stale:
             return receiver.seal_challenge(request)
-        result = self._envelope(self._carry_out(request, address))
+        result = self._add_own_info(self._dispatch(request, address))
         answer = receiver.seal_answer(request, json.dumps(with_keys(result)).encode())
         self._answered.append((data, address, answer))
         return answer
 
-    def _lost_answer(self, data: bytes, address: str) -> bytes | None:
+    def _cached_answer(self, data: bytes, address: str) -> bytes | None:
         """Return the answer to a request that has come over another link before. Nothing is carried out twice."""
         if not self._cluster.is_peer_address(address, loopback=False):
             return None
@@ -259,58 +229,52 @@ class PeerRPC:
             (answer for request, source, answer in list(self._answered) if request == data and source != address), None
         )
 
-    def _carry_out(self, request: SealedRequest, address: str) -> Json:
+    def _dispatch(self, request: SealedRequest, address: str) -> Json:
         try:
             data = read_json(request.payload)
             verb = data["verb"]
             arguments = data["arguments"]
-            handler, strangers = self._handlers.get(verb) or self._typed(self.handlers.declaration_of(verb))
+            declaration = self.handlers.declaration_of(verb)
             if not isinstance(arguments, dict):
                 raise TypeError("arguments")
         except (ValueError, KeyError, TypeError, UnknownRequest):
-            return _refused(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
+            return _refusal_message(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
         try:
-            if not self._is_member(request.sender):
-                if not strangers:
-                    self._count(SealProblem.STRANGER)
-                    raise RequestRefused(
-                        Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
-                    )
-            elif not strangers and not self._cluster.is_peer_address(address):
+            if self._is_member(request.sender):
+                if not declaration.admits_strangers:
+                    self._require_peer_address(address)
+                self._store_peer_info(request.sender, data)
+            elif not declaration.admits_strangers:
                 self._count(SealProblem.STRANGER)
                 raise RequestRefused(
-                    Sentence("The request came from an address that is not the other gateway's."),
-                    Sentence("Ask from one of its link addresses."),
+                    Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
                 )
-            else:
-                self._note(request.sender, data)
+            checked = declaration.from_json(arguments)
+            checked.note_sender(request.sender)
             with user.acting(data.get("user")):
-                return {"ok": True, "result": handler(request.sender, arguments)}
+                return {"ok": True, "result": write(self.handlers.dispatch(checked)) or {}}
         except ClusterError as error:
-            return _refused(error)
+            return _refusal_message(error)
         except Exception:
             log.exception("Request %s of the other gateway failed", verb)
-            return _refused(
+            return _refusal_message(
                 RequestRefused(
                     Sentence("The other gateway failed to carry out the request."),
                     Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
                 )
             )
 
-    def _typed(self, declaration: type[PeerRequest[Any]]) -> tuple[Handler, bool]:
-        def handle(sender: str, arguments: Json) -> Json:
-            request = declaration.from_json(arguments)
-            request.note_sender(sender)
-            reply: Json = write(self.handlers.dispatch(request)) or {}
-            return reply
-
-        return handle, declaration.admits_strangers
+    def _require_peer_address(self, address: str) -> None:
+        if not self._cluster.is_peer_address(address):
+            self._count(SealProblem.STRANGER)
+            raise RequestRefused(
+                Sentence("The request came from an address that is not the other gateway's."),
+                Sentence("Ask from one of its link addresses."),
+            )
 
     def _is_member(self, node_id: str) -> bool:
-        revision_state = self._cluster.revision_state()
-        return revision_state is not None and any(
-            node.node_id == node_id for node in revision_state.applied.settings.nodes
-        )
+        settings = self._cluster.settings()
+        return settings is not None and any(node.node_id == node_id for node in settings.nodes)
 
     def _receiver_of(self, node_id: str) -> Receiver:
         with self._lock:
@@ -325,10 +289,10 @@ class PeerRPC:
 
     # -- message metadata -------------------------------------------------------------------------------------
 
-    def _envelope(self, content: Json) -> Json:
+    def _add_own_info(self, content: Json) -> Json:
         return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
 
-    def _note(self, sender: str, data: Json) -> None:
+    def _store_peer_info(self, sender: str, data: Json) -> None:
         """Store the facts that the peer sends with each message."""
         info = peer_facts(data.get("facts"))
         if info is not None and info.node_id == sender and self._is_member(sender):
@@ -353,5 +317,5 @@ def peer_facts(data: Any) -> PeerInfo | None:
         return None
 
 
-def _refused(error: ClusterError) -> Json:
+def _refusal_message(error: ClusterError) -> Json:
     return {"ok": False, "error": error.as_dict()}

@@ -14,7 +14,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from .. import worker
 from ..agent.cluster import Cluster
 from ..agent.config import AgentConfig
 from ..agent.manager import Manager
@@ -27,6 +26,7 @@ from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s, machine_boot_id, wall_time
+from ..linux.interpreter import module_command
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence
 from ..settings.preflight import MIN_PROTOCOL
@@ -84,7 +84,7 @@ def fetch_certificate(where: str) -> Certificate:
         ) from None
     try:
         process = subprocess.run(
-            [*BARE, *worker.command("flask_hsmx_cluster.renewal")],
+            [*BARE, *module_command("flask_hsmx_cluster.renewal")],
             capture_output=True,
             timeout=PROBE_TIMEOUT_S,
             input=json.dumps({"host": host, "port": int(port)}).encode(),
