@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
-from .arbiter.config import MOST_ENDPOINTS, ArbiterConfig, address_of
+from .arbiter.config import MAX_ENDPOINTS, ArbiterConfig, parse_endpoint
 from .errors import ClusterError, ConfigError
-from .files.config import Files, Tree, check_together, tree_from
+from .files.config import Files, Tree, check_tree_conflicts, tree_from
 from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
 from .translations import LANGUAGES
 
@@ -398,15 +398,15 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
                 given_keys[0], f"has no effect without {key}.", f"Set {key}, or remove {given_keys[0]}."
             )
         return None
-    if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
+    if not isinstance(endpoints, list | tuple) or len(endpoints) > MAX_ENDPOINTS:
         raise _config_error(
             key,
-            f"must be a list of at most {MOST_ENDPOINTS}, not {values[key]!r:.60}.",
+            f"must be a list of at most {MAX_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
         )
     for endpoint in endpoints:
         try:
-            address_of(endpoint)
+            parse_endpoint(endpoint)
         except (ValueError, TypeError, AttributeError):
             raise _config_error(
                 key,
@@ -451,7 +451,7 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
 def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
     trees: tuple[Tree, ...] = tuple(_read_entries(values, ConfigVars.FILES, tree_from))
     try:
-        check_together(trees)
+        check_tree_conflicts(trees)
     except ConfigError as error:
         raise _config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
     for tree in trees:

@@ -25,7 +25,6 @@ from .core.web.state import state as core_state
 from .entry_point import command_for
 from .errors import ConfigError
 from .event_feed import EventFeed
-from .firewall.api import FirewallReport
 from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
 from .replication.host_app import HostDatabase, host_database
@@ -224,7 +223,7 @@ class HSMXCluster:
         self._firewall_rules[:] = [function]
         return function
 
-    def firewall(self, peers: Sequence[str] = ()) -> FirewallReport:
+    def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
         """Return the rules that the peer needs, and findings about rules that allow more.
 
         :param peers: its addresses; none: those of the settings in force.
@@ -286,9 +285,9 @@ def state() -> _State:
     return app_state
 
 
-def firewall(peers: Sequence[str] = ()) -> FirewallReport:
+def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
     """Return the current app's firewall report; see :meth:`HSMXCluster.firewall`."""
-    return firewall_report(peers)
+    return dict(firewall_report(peers))
 
 
 def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:

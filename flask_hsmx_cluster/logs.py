@@ -47,7 +47,7 @@ def set_up(level: str | None = None) -> None:
     :param level: the minimum level; defaults to the agent's, or ``INFO``.
     """
     handler = logging.StreamHandler()
-    handler.setFormatter(JournalFormatter() if to_journal() else logging.Formatter(READABLE))
+    handler.setFormatter(JournalFormatter() if logs_to_journal() else logging.Formatter(READABLE))
     handler.addFilter(RepeatedErrorFilter())
     logging.basicConfig(level=level or os.environ.get(LEVEL, "INFO"), handlers=[handler])
     for configured in logging.root.handlers:
@@ -85,7 +85,7 @@ def sanitise(record: logging.LogRecord) -> bool:
     return True
 
 
-def to_journal() -> bool:
+def logs_to_journal() -> bool:
     """Return whether standard error goes to the journal; see ``$JOURNAL_STREAM`` in systemd.exec(5)."""
     if not (stream := os.environ.get("JOURNAL_STREAM")):
         return False

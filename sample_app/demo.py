@@ -9,11 +9,10 @@ import argparse
 import contextlib
 import os
 import signal
-import socket
 import sys
 
 from . import tour
-from .forward import Forwarder, Target
+from .forward import Forwarder, Target, free_ports
 from .lab import Lab, LabError
 from .lab_page import LabPage
 from .machines import APP, Machines
@@ -79,18 +78,6 @@ Ctrl-C ends it all.""",
             signal.pause()
         print("\nTaking the lab down ...", flush=True)
     return 0
-
-
-def free_ports(first: int) -> int:
-    """Return the first of four free ports in a row, at or after ``first``."""
-    for start in range(first, min(first + 200, 65530), 10):
-        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            for port in range(start, start + 4):
-                probe = stack.enter_context(socket.socket())
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                probe.bind(("127.0.0.1", port))
-            return start
-    raise SystemExit(f"No four free ports in a row from {first} on; give --port.")
 
 
 if __name__ == "__main__":

@@ -145,3 +145,15 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
     # The other direction may go on: a client may have said all and still wait for the answer.
     if writer.can_write_eof():
         writer.write_eof()
+
+
+def free_ports(first: int) -> int:
+    """Return the first of four free ports in a row, at or after ``first``."""
+    for start in range(first, min(first + 200, 65530), 10):
+        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
+            for port in range(start, start + 4):
+                probe = stack.enter_context(socket.socket())
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(("127.0.0.1", port))
+            return start
+    raise SystemExit(f"No four free ports in a row from {first} on; give --port.")

@@ -15,7 +15,7 @@ SAMPLED = {"unit": 1, "web": 1, "manual": 1, "fuzz": 10, "simulation": 30}
 #: These are quick in any case: a real pair, and the patches that a change of the decision code can outdate.
 CHOSEN = (
     "tests/lab/test_data.py::test_power_off_under_load_loses_nothing_that_was_acknowledged",
-    "tests/simulation/broken/test_broken_cores.py::test_it_breaks_the_shipped_source_and_is_still_python",
+    "tests/simulation/broken/test_broken_cores.py::test_broken_core_applies_and_is_valid_python",
 )
 
 

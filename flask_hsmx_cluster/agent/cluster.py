@@ -259,7 +259,7 @@ class Cluster:
         former = self.membership()
         for listener in self.address_listeners:
             listener.follow_settings(revision_state)
-        wanted = interfaces_config.stated(revision_state.applied.settings.interfaces, self.node_id)
+        wanted = interfaces_config.configured_addresses(revision_state.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
                 self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
@@ -268,7 +268,7 @@ class Cluster:
                 self._restore(former)
                 raise
         self._reapply_shared(
-            interfaces_config.stated(former.settings.interfaces, self.node_id) if former else {}, wanted
+            interfaces_config.configured_addresses(former.settings.interfaces, self.node_id) if former else {}, wanted
         )
 
     def reapply(self) -> None:
@@ -330,7 +330,9 @@ class Cluster:
         with self.state_lock:
             revision_state = self.revision_state()
             settings = revision_state.applied.settings if revision_state else None
-            return self._own.restore(interfaces_config.stated(settings.interfaces, self.node_id) if settings else None)
+            return self._own.restore(
+                interfaces_config.configured_addresses(settings.interfaces, self.node_id) if settings else None
+            )
 
     def resume(self) -> None:
         """Drop a revision that an interrupted change left prepared.

@@ -14,6 +14,6 @@ def register(agent: Agent) -> None:
         client = agent.get(ArbiterClient)
         agent.add(
             ArbiterManager(
-                config, client, agent.heartbeat.listen_to_children, lambda: agent.cluster.settings() is not None
+                config, client, agent.heartbeat.listen_to_workers, lambda: agent.cluster.settings() is not None
             )
         )

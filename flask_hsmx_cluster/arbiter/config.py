@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 from ..values import JsonConfig
 
 #: Maximum number of etcd endpoints.
-MOST_ENDPOINTS = 9
+MAX_ENDPOINTS = 9
 
 
 @dataclass(frozen=True)
@@ -33,10 +33,10 @@ class ArbiterConfig(JsonConfig):
 
     def _validate(self) -> None:
         for endpoint in self.endpoints:
-            address_of(endpoint)
+            parse_endpoint(endpoint)
 
 
-def address_of(endpoint: str) -> tuple[str, int]:
+def parse_endpoint(endpoint: str) -> tuple[str, int]:
     """Return address and port of ``https://ADDRESS:PORT``.
 
     :raises ValueError: it is something else.

@@ -19,7 +19,7 @@ from typing import Any
 from ..errors import ClusterError, cause_of
 from ..http_tls import handshake_failure, read_body
 from ..sentence import Sentence, joined, printable_only
-from .config import ArbiterConfig, address_of
+from .config import ArbiterConfig, parse_endpoint
 
 #: Timeout for each of connect, handshake and reply, per member.
 STEP_S = 0.4
@@ -197,7 +197,7 @@ class Etcd:
 
         :raises NoAnswer: connecting failed.
         """
-        host, port = address_of(self._config.endpoints[self._member_index])
+        host, port = parse_endpoint(self._config.endpoints[self._member_index])
         try:
             context = self.context()
         except OSError as error:

@@ -17,7 +17,6 @@ from flask import current_app
 from flask.cli import ScriptInfo
 
 from .. import extension
-from .. import worker as worker_module
 from ..core.cli.base import (
     Command,
     Output,
@@ -38,6 +37,7 @@ from ..errors import AgentUnavailable, ConfigError
 from ..hooks import HookRunner
 from ..installation import host_app
 from ..linux import file_io
+from ..linux.interpreter import module_command
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import Time
 from ..startup.config import LAST_GOOD, AppConfig, read_saved, take_next
@@ -187,7 +187,7 @@ def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:
         LAUNCH_FD: _write_memory_file(launch.to_json()),
     }
     _reset_signals()
-    command = worker_module.command("flask_hsmx_cluster.agent")
+    command = module_command("flask_hsmx_cluster.agent")
     os.execve(command[0], command, {**MALLOC_SETTINGS, **os.environ, **config.variables, **descriptors})
 
 

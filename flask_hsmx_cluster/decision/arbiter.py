@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from .core import Core
 
 #: An answer is waited for at most this long, s.
-MAX_ANSWER_S = 1.0
+REPLY_TIMEOUT_S = 1.0
 #: The active gateway asks after this much silence following the loss of a direct cable, s. The passive gateway probes
 #: first, so it asks later.
 CARRIER_LOSS_DELAY_S = 0.015
@@ -45,7 +45,7 @@ class Arbiter:
     def deadline(self) -> float:
         """Return when the next request, its timeout, or stepping down without a proof is due."""
         core = self.core
-        answer = self._asked_at + MAX_ANSWER_S if self._pending else NEVER
+        answer = self._asked_at + REPLY_TIMEOUT_S if self._pending else NEVER
         if core.role is not Role.ACTIVE:
             return answer
         if not self.is_isolated():
@@ -155,7 +155,7 @@ class Arbiter:
     def step(self) -> None:
         """Run the arbiter's timers. This precedes the timers of the roles."""
         core = self.core
-        if self._pending and core.now >= self._asked_at + MAX_ANSWER_S:
+        if self._pending and core.now >= self._asked_at + REPLY_TIMEOUT_S:
             self.on_reply(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
         if core.role is Role.ACTIVE:
             self._step_active()

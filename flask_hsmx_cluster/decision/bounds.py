@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
-from .arbiter import MAX_ANSWER_S
+from .arbiter import REPLY_TIMEOUT_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
 from .passive import (
@@ -366,7 +366,7 @@ def bound(fault: Fault, site: Site) -> Bound:
     base = BOUNDS[fault](site)
     if site.arbiter is ArbiterUse.NONE:
         return base
-    answer = Step("the arbiter's answer", "at most 1 s", MAX_ANSWER_S)
+    answer = Step("the arbiter's answer", "at most 1 s", REPLY_TIMEOUT_S)
     formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
     proof = Step("the other gateway's last confirmation", formula, site.timing.give_up_s)
     required = site.arbiter is ArbiterUse.REQUIRED
@@ -377,6 +377,6 @@ def bound(fault: Fault, site: Site) -> Bound:
     return base
 
 
-def relieved_s(timing: Timing) -> float:
+def addresses_gone_after_s(timing: Timing) -> float:
     """Return when the kernel of a gateway whose agent is dead has dropped its addresses at the latest, s."""
     return timing.lease_s + kernel_late_s(timing.lease_s)

@@ -18,7 +18,7 @@ SILENCE_MARGIN_S = 0.2
 #: Time for the peer to acknowledge asynchronous commits, s. Otherwise it could take over unaware of missing data.
 ACKNOWLEDGE_TIMEOUT_S = 0.2
 #: A request without an answer after this time was lost with the worker, s.
-MAX_ANSWER_S = 2.0
+REPLY_TIMEOUT_S = 2.0
 
 
 class DatabaseState:
@@ -65,7 +65,7 @@ class DatabaseState:
         if not core.is_active() or not core.plan.peer:
             return
         self.caught_up = event.caught_up
-        lost = self._requested_mode is not None and core.now - self._requested_at > MAX_ANSWER_S
+        lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
         if self._refused or lost:  # retry only now: a full disk keeps refusing
             self._requested_mode = None
             self._refused = False

@@ -11,7 +11,7 @@ from .model import NEVER, Path
 #: MACs kept per port: enough for a large hotel, because a forgotten one must be learned again.
 MAX_NEIGHBOURS = 8192
 #: Neighbours are learned during this much contact with the peer, s. ARP caches refresh every 30-60 s.
-LEARNED_S = 60.0
+LEARNING_PERIOD_S = 60.0
 #: A frame read this shortly before a message of the peer may have arrived after it, s.
 MAX_READ_DELAY_S = 0.5
 #: A neighbour heard this long after the peer's last message proves that the fault is at the peer, s.
@@ -59,7 +59,7 @@ class Neighbours:
     @property
     def learned(self) -> bool:
         """Whether the learning period is over."""
-        return self._contact_s >= LEARNED_S
+        return self._contact_s >= LEARNING_PERIOD_S
 
     def __len__(self) -> int:
         return len(self._known) + len(self._newcomers)

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from .model import WEIGHTS, Cause, CauseKind
 
 #: A cause must have been gone this long before it counts as gone, s.
-BETTER_AFTER_S = 5.0
+RECOVERY_PERIOD_S = 5.0
 #: PostgreSQL is restarted by every upgrade of it. It moves the role only if it is away for this long, s.
-DATABASE_AWAY_S = 10.0
+DATABASE_GRACE_S = 10.0
 #: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
 MIN_FAILOVER_INTERVAL_S = 60.0
 MAX_FAILOVER_INTERVAL_S = 3600.0
@@ -31,7 +31,7 @@ class Health:
                 self._bad_since[cause] = now
             self.causes.add(cause)
             self._good_since.pop(cause, None)
-        elif cause in self.causes and self._good_since.setdefault(cause, now) <= now - BETTER_AFTER_S:
+        elif cause in self.causes and self._good_since.setdefault(cause, now) <= now - RECOVERY_PERIOD_S:
             self.causes.discard(cause)
             self._good_since.pop(cause)
 
@@ -42,7 +42,7 @@ class Health:
     def restarting_causes(self, now: float) -> frozenset[Cause]:
         """Return the causes to ignore as a possible restart: the database has just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
-        lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_AWAY_S
+        lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_GRACE_S
         return frozenset({cause} & self.causes if lately or self.is_recovering(cause) else ())
 
     def forget(self, kinds: Collection[CauseKind]) -> None:

@@ -264,7 +264,7 @@ class Files(JsonConfig):
     every_s: int = 60
 
     def __post_init__(self) -> None:
-        check_together(self.trees)
+        check_tree_conflicts(self.trees)
 
 
 def tree_from(data: object) -> Tree:
@@ -285,7 +285,7 @@ def tree_from(data: object) -> Tree:
     return Tree(**values)
 
 
-def check_together(trees: tuple[Tree, ...]) -> None:
+def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
     """Check trees against each other.
 
     :raises ConfigError: they cannot be declared together.

@@ -25,7 +25,7 @@ from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
 #: Backups kept per tree.
-MAX_ASIDES = 10
+MAX_ARCHIVES = 10
 #: Matches the names of backups. Other entries belong to an administrator and are kept.
 _BACKUP = re.compile(r"\d{6,18}-")
 
@@ -178,7 +178,7 @@ class StateFiles:
 
     def prune_backups(self, tree: str) -> None:
         """Delete a tree's oldest backups beyond the limit."""
-        for former in sorted(self._backups(tree), key=_number)[:-MAX_ASIDES]:
+        for former in sorted(self._backups(tree), key=_number)[:-MAX_ARCHIVES]:
             shutil.rmtree(former, ignore_errors=True)
 
     def _backups(self, tree: str) -> list[Path]:

@@ -154,8 +154,3 @@ def _describe_progress(progress: CopyProgress) -> str:
         bytes=format_size(progress["size"]),
         of=format_size(progress["of_size"]),
     )
-
-
-# Former names.
-FilesWords = FilesSummary
-Question = DeletionQuestion

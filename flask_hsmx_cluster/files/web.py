@@ -14,7 +14,7 @@ from ..translate import number
 from ..web import forms
 from ..web.access import needs
 from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, demand, page, send, show_message
+from ..web.page import PageResponse, page, require_valid_form, send, show_message
 from . import text
 from .api import STATUS, AllowDeletions, SyncFiles
 from .config import Files
@@ -39,24 +39,24 @@ def _has_files(status: Status | None) -> bool:
 
 
 @needs("view")
-def files() -> Answer:
+def files() -> PageResponse:
     """Show the status of file replication."""
     return page("files", status=send(GetStatus()))
 
 
 @needs("administer")
-def sync_files() -> Answer:
+def sync_files() -> PageResponse:
     """Start a full pass over the files."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(SyncFiles())
     show_message(_("All files are being compared now."), "info")
     return redirect(url_for(".files"), 303)
 
 
 @needs("administer")
-def allow_deletions(name: str) -> Answer:
+def allow_deletions(name: str) -> PageResponse:
     """Approve pending deletions."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     result = send(AllowDeletions(tree=name))
     show_message(_("Deletions approved: %(n)s.", n=number(result["allowed"])))
     return redirect(url_for(".files"), 303)

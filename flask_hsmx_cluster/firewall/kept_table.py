@@ -9,7 +9,7 @@ from ..linux import nftables
 from ..linux.nftables import ToolFailed
 
 
-class KeptTable:
+class ManagedTable:
     """One table. It costs nothing while it is not needed."""
 
     def __init__(self, family: str, name: str) -> None:

@@ -18,10 +18,10 @@ from ..heartbeat.interface import HeartbeatService
 from ..linux import nftables
 from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
 from ..preflight import ports
-from ..preflight.checks import Report
 from ..sentence import Sentence
 from ..services.participant_config import find_conntrackd
 from ..settings.api import PortReport, ReportPorts
+from ..settings.preflight import Report
 from ..settings.revisions import RevisionState
 from . import api
 from . import rules as firewall_rules
@@ -113,7 +113,7 @@ class FirewallManager(Manager):
         Without addresses in the request, it takes those of the settings in force.
         """
         services = self._services()
-        peers = _named(request.peers or ()) or self._peers()
+        peers = _parse_peer_addresses(request.peers or ()) or self._peers()
         needed_rules = rules(services, peers)
         findings, blocks = self._check_kernel_rules(services, peers)
         firmwares = self._firmwares()
@@ -231,7 +231,7 @@ class FirewallManager(Manager):
         return {"ports": self._heartbeat.ports()}
 
 
-def _named(texts: Sequence[str]) -> list[Peer]:
+def _parse_peer_addresses(texts: Sequence[str]) -> list[Peer]:
     """Parse addresses that an operator has entered.
 
     :raises RequestRefused: an address is invalid.

@@ -79,7 +79,7 @@ def read_references() -> list[PortReference]:
     return references
 
 
-def left_behind(references: Sequence[PortReference], old: str, new: str) -> list[PortReference]:
+def find_broken_references(references: Sequence[PortReference], old: str, new: str) -> list[PortReference]:
     """Return the references that stop working if traffic moves to another port and have no counterpart for it."""
     counterparts = {
         (reference.place, reference.need, reference.action)

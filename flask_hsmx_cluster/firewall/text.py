@@ -75,11 +75,3 @@ def warn_if_open(report: FirewallReport) -> str:
         "This gateway's firewall blocks nothing, so anyone who can reach it can connect to these ports. Set up a "
         "firewall that drops by default, and add the rules for the other gateway."
     )
-
-
-# Former names.
-use = describe_use
-link = describe_rule_link
-versions = describe_firmware
-table = describe_own_rules
-closing = warn_if_open

@@ -12,7 +12,7 @@ from ..sentence import Sentence
 from ..translate import gettext as _
 from ..web.access import needs
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, json_error, page, send
+from ..web.page import PageResponse, json_error, page, send
 from . import text
 from .host_app import firewall_report
 from .rules import MOST_PEERS
@@ -35,7 +35,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 @needs("view")
-def firewall_page() -> Answer:
+def firewall_page() -> PageResponse:
     """Show the rules, and findings about rules that allow more."""
     status = send(GetStatus())
     peers = _requested_peers()

@@ -31,7 +31,7 @@ class FreshnessTracker:
 
     def load(self) -> DataFreshness:
         """Return what was known when the agent stopped."""
-        self.known = self._writer.store.standing()
+        self.known = self._writer.store.data_freshness()
         return self.known
 
     def tick(self, core: Core, degraded_since: float | None, now: float) -> None:
@@ -46,7 +46,7 @@ class FreshnessTracker:
         if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
             self.known = freshness
             self._written_at = now
-            self._writer.keep("standing", lambda: self._writer.store.remember_standing(freshness))
+            self._writer.keep("standing", lambda: self._writer.store.save_data_freshness(freshness))
 
 
 def current_freshness(
@@ -71,7 +71,7 @@ def current_freshness(
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
 
 
-def seconds_ago(wall: str, now: float) -> float | None:
+def boot_time_of(wall: str, now: float) -> float | None:
     """Return the boot time, s, of a moment of the wall clock; None if there is none. For display only."""
     if not wall:
         return None

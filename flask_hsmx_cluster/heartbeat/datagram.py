@@ -57,8 +57,8 @@ _FORWARDS = 128
 _PORT_FLAGS = (1, 2, 4, 8, 16, 32, 64, 128)
 MAX_CAUSES = 16
 MAX_PORTS = 8
-LONGEST = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
-SHORTEST = _HEADER.size + _BODY.size + _MAC_SIZE
+MAX_SIZE = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
+MIN_SIZE = _HEADER.size + _BODY.size + _MAC_SIZE
 #: Send times kept per path to measure round trips.
 _RTT_RING = 64
 #: A longer round trip counts as a stall, s.
@@ -136,7 +136,7 @@ def is_signed(data: bytes, key: bytes) -> bool:
 
 def origin(data: bytes) -> tuple[int, bytes, bytes] | None:
     """Return a heartbeat's unverified key id, cluster and incarnation; None for other data."""
-    if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
+    if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
         return None
     _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(data)
     return key_id, cluster, incarnation
@@ -227,7 +227,7 @@ class Codec:
         return result
 
     def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
-        if not SHORTEST <= len(data) <= LONGEST or data[:2] != b"HX":
+        if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
             return DropReason.MALFORMED
         (
             _magic,

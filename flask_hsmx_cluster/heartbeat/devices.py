@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from ..core.health.ports import PortJson
 from ..errors import NetworkError
-from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, placed
+from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, place_on_port
 from ..linux.frame_builder import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
@@ -25,7 +25,7 @@ from .topology import Membership
 #: probes too (hard case ``announcements``).
 PROBES_PER_S = 10
 #: Timeout for the answer to the last probe, s.
-LAST_ANSWER_S = 0.5
+LAST_ANSWER_TIMEOUT_S = 0.5
 
 
 def ports_now() -> list[Port]:
@@ -61,9 +61,12 @@ def mac_of(port: Port) -> bytes:
     return bytes.fromhex(port.mac.replace(":", ""))
 
 
-def virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
+def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
     """Return the devices of virtual MACs, by port; they are made where they are missing."""
-    macs = {name: topology.virtual_mac_of(membership.settings, name) for name in topology.ports_of(membership.settings)}
+    macs = {
+        name: topology.virtual_mac_of(membership.settings, name)
+        for name in topology.watched_port_names(membership.settings)
+    }
     macs = {name: mac for name, mac in macs.items() if name in ports}
     requests = RequestSocket()
     try:
@@ -72,19 +75,19 @@ def virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str,
         requests.close()
 
 
-def lease_of(
+def create_lease(
     membership: Membership, requests: RequestSocket, ports: dict[str, Port], devices: dict[str, Port]
 ) -> AddressLease:
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
-    wanted = topology.shared_of(settings)
+    wanted = topology.planned_addresses(settings)
     ours = {planned.address.ip for planned in wanted}  # a copy that a boot script has set is no own address
     ports = {
         name: replace(port, addresses=tuple(own for own in port.addresses if own.interface.ip not in ours))
         for name, port in ports.items()
     }
     shared = [
-        placed(
+        place_on_port(
             planned.address, ports[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
         )
         for planned in wanted
@@ -154,13 +157,13 @@ def find_owners_of_addresses(
     try:
         for port in ports:
             wires[port.name] = PortSocket(port.name, port.index, mac_of(port))
-        return {place: sorted(macs) for place, macs in ask_for_many(wires, probes).items()}
+        return {place: sorted(macs) for place, macs in probe_at_safe_rate(wires, probes).items()}
     finally:
         for wire in wires.values():
             wire.close()
 
 
-def ask_for_many(
+def probe_at_safe_rate(
     wires: Mapping[str, PortSocket], probes: Mapping[str, Sequence[tuple[str, bytes]]]
 ) -> dict[tuple[str, str], set[str]]:
     """Probe each address once, on all ports in parallel, slowly enough for switches with ARP inspection.
@@ -174,7 +177,7 @@ def ask_for_many(
             if position < len(port_probes):
                 wires[port].send(port_probes[position][1])
         _collect_answers(wires, probes, answers, 1 / PROBES_PER_S)
-    _collect_answers(wires, probes, answers, LAST_ANSWER_S)
+    _collect_answers(wires, probes, answers, LAST_ANSWER_TIMEOUT_S)
     return answers
 
 

@@ -68,7 +68,7 @@ class HeartbeatService(Protocol):
     def peer_revision(self) -> int | None:
         """Return the settings revision that the other gateway's heartbeats name; None if none arrive."""
 
-    def listen_to_children(self) -> None:
+    def listen_to_workers(self) -> None:
         """Read the messages of a worker that has just been started."""
 
     def report_health(self, cause: Cause, bad: bool) -> None:
@@ -77,7 +77,7 @@ class HeartbeatService(Protocol):
     def report_repair(self, ports: Collection[str]) -> None:
         """Clear the faults that these ports had while this gateway was active: a probe has seen them end."""
 
-    def block_return(self, why: str) -> None:
+    def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 
     def expect_settings(self) -> None:

@@ -37,14 +37,14 @@ from .absence import AbsenceTracker
 from .announcements import Announcer, FrameCache, PortFrames
 from .data_freshness import FreshnessTracker
 from .devices import (
+    create_lease,
     describe_port,
+    ensure_virtual_devices,
     find_address_owners,
     find_owners_of_addresses,
-    lease_of,
     mac_of,
     ports_now,
     remove_virtual_devices,
-    virtual_devices,
 )
 from .reachability import Pinger, Reachability
 from .router_advertiser import create_advertiser
@@ -191,14 +191,14 @@ class HeartbeatLoop:
         for name in topology.shared_by_port(membership.settings):
             if name in ports:
                 prepare_port(name)
-        for name in topology.advertised_of(membership.settings).keys() & ports.keys():
+        for name in topology.advertisements_by_port(membership.settings).keys() & ports.keys():
             ignore_routers(name)
         is_first = self.call(lambda: self._runtime is None)
         if is_first:
             self._terms = reserve_initial_terms(self.writer)
         self._peer_macs = self.writer.store.peer_macs()
-        devices = virtual_devices(membership, ports)
-        lease = lease_of(membership, self._requests, ports, devices)
+        devices = ensure_virtual_devices(membership, ports)
+        lease = create_lease(membership, self._requests, ports, devices)
         if is_first and not membership.claim:
             self.call(lambda: self._install(membership, ports, devices, lease))  # frames may come a little later
             frames = self._book.build(membership, ports)
@@ -221,7 +221,7 @@ class HeartbeatLoop:
     def report_repair(self, ports: Collection[str]) -> None:
         self.call(lambda: self._reachability.forget_faults(ports))
 
-    def block_return(self, why: str) -> None:
+    def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
     def expect_settings(self) -> None:
@@ -230,7 +230,7 @@ class HeartbeatLoop:
     def restore_maintenance(self, left_s: float) -> None:
         self._maintenance_until = boot_time_s() + left_s
 
-    def listen_to_children(self) -> None:
+    def listen_to_workers(self) -> None:
         self.call(self._listen_to_workers)
 
     def stop(self) -> None:
@@ -362,7 +362,7 @@ class HeartbeatLoop:
             name: _open_watched_port(
                 ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
             )
-            for name, shared in topology.watched_of(membership.settings).items()
+            for name, shared in topology.watched_addresses(membership.settings).items()
             if name in ports
         }
         udp, former = udp_paths(topology.udp_paths(membership, self._udp_port), old)
@@ -376,7 +376,9 @@ class HeartbeatLoop:
             if name not in watched
         }
         names = {*by_port, *reference_ports, *(path.ends.device for path in udp.values())}
-        codec = topology.codec_for(membership, secrets.token_bytes(8))  # counters restart at 0, so the id must be new
+        codec = topology.create_codec(
+            membership, secrets.token_bytes(8)
+        )  # counters restart at 0, so the id must be new
         advertiser = create_advertiser(membership.settings, ports, devices)
         if old is not None:
             advertiser.continue_from(old.advertiser, boot_time_s())
@@ -404,16 +406,16 @@ class HeartbeatLoop:
             database=self._database,
             services=self.services,
             announcer=Announcer(FrameSender()),
-            hear_additions=self._monitor.hear_additions,
+            watch_added_addresses=self._monitor.watch_added_addresses,
             missing=tuple(sorted(by_port.keys() - ports.keys())),
             former=former,
             reference_ports=reference_ports,
             advertiser=advertiser,
             arbiter=self._arbiter,
-            eviction=topology.eviction_for(membership),
+            eviction=topology.create_eviction_notice(membership),
             on_evicted=self._on_evicted,
         )
-        self._monitor.hear_additions(core.role is not Role.ACTIVE)
+        self._monitor.watch_added_addresses(core.role is not Role.ACTIVE)
         for name, index in runtime.link_index.items():
             link = kernel_links.get(name)
             runtime.dispatch(events.Carrier(name, link is not None and link.carrier))

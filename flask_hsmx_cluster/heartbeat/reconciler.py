@@ -113,7 +113,7 @@ class Reconciler:
             )
         return bool(back)
 
-    def lasting_stray(self, now: float) -> str:
+    def persistent_stray(self, now: float) -> str:
         """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
         if not self._strays:  # the usual case, checked every second
             return ""

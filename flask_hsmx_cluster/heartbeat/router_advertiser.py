@@ -36,14 +36,14 @@ MIN_INTERVAL_S = 200.0
 MAX_INTERVAL_S = 600.0
 #: Number and interval (s) of the initial advertisements after a takeover.
 INITIAL_COUNT = 3
-FIRST_INTERVAL_S = 4.0
+INITIAL_INTERVAL_S = 4.0
 #: Longest delay of a solicited advertisement, and shortest interval between any two, s.
 MAX_ANSWER_DELAY_S = 0.5
 MIN_GAP_S = 3.0
 #: Ports served in one turn of the loop.
 PORTS_PER_TURN = 32
 #: Other routers remembered per port, and the longest time that a silent one is shown, s.
-OTHERS_KEPT = 8
+MAX_OTHER_ROUTERS = 8
 MAX_OTHER_ROUTER_AGE_S = 1800.0
 
 
@@ -211,7 +211,7 @@ class Advertiser:
         port.last = now
         port.since = now if port.since is None else port.since
         if port.first:
-            port.due = now + FIRST_INTERVAL_S
+            port.due = now + INITIAL_INTERVAL_S
         else:
             port.advertisement = port.plan.advertisement
             port.due = now + random.uniform(MIN_INTERVAL_S, MAX_INTERVAL_S)
@@ -278,7 +278,7 @@ def _record_other_router(port: _Port, router: OtherRouter, now: float) -> None:
     port.others = {address: until for address, until in port.others.items() if until > now}
     if router.lifetime_s == 0:
         port.others.pop(router.address, None)
-    elif router.address in port.others or len(port.others) < OTHERS_KEPT:
+    elif router.address in port.others or len(port.others) < MAX_OTHER_ROUTERS:
         port.others[router.address] = now + min(router.lifetime_s, MAX_OTHER_ROUTER_AGE_S)
 
 
@@ -296,7 +296,7 @@ def create_advertiser(settings: Settings, local_ports: Mapping[str, Port], devic
     :raises NetworkError: there is something to advertise, and no socket for it.
     """
     ports = {}
-    for name, advertisement in topology.advertised_of(settings).items():
+    for name, advertisement in topology.advertisements_by_port(settings).items():
         if name in local_ports:
             carrier = devices.get(name, local_ports[name])
             source = virtual_link_local(settings.cluster_id, name).ip

@@ -101,7 +101,7 @@ class NodeRuntime:
 
     :param watched: the ports of the core's plan that this machine has, by name.
     :param link_index: index of every port under a path or an address, by name.
-    :param hear_additions: switches the kernel's notifications of added addresses on or off.
+    :param watch_added_addresses: switches the kernel's notifications of added addresses on or off.
     :param missing: ports with networks or aliases that this machine does not have.
     :param reference_ports: unwatched ports on which only reference addresses are probed.
     :param on_evicted: called, possibly repeatedly, when this gateway has been evicted.
@@ -137,7 +137,7 @@ class NodeRuntime:
     arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
 
     # Callbacks of the loop
-    hear_additions: Callable[[bool], None]
+    watch_added_addresses: Callable[[bool], None]
     on_handover_ended: Callable[[events.HandoverEnded], None]
     on_evicted: Callable[[], None] = lambda: None
 
@@ -395,13 +395,13 @@ class NodeRuntime:
                     if not self.database.set_synchronous(effect.on):
                         self.dispatch(events.SynchronousSet(None))
                 case events.PrepareServices():
-                    if not self.services.go(BEFORE_ACTIVE, self.core.why, effect.term):
+                    if not self.services.set_stage(BEFORE_ACTIVE, self.core.why, effect.term):
                         self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():
-                    if not self.services.go(BEFORE_PASSIVE, effect.why, self.core.term):
+                    if not self.services.set_stage(BEFORE_PASSIVE, effect.why, self.core.term):
                         self.dispatch(events.ServicesReady(self.core.term, True))
                 case events.KeepServices():
-                    self.services.go(ACTIVE, self.core.why, self.core.term, released=True)
+                    self.services.set_stage(ACTIVE, self.core.why, self.core.term, released=True)
                 case events.AskArbiter():
                     cluster_id = self.membership.settings.cluster_id
                     if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
@@ -428,7 +428,7 @@ class NodeRuntime:
         return self.core.beat(kind, motive, self.watched, self.forwards)
 
     def _claim(self, effect: events.Claim) -> None:
-        self.hear_additions(False)
+        self.watch_added_addresses(False)
         self.remember_term(effect.term)
         try:
             self.lease.hold()
@@ -436,13 +436,13 @@ class NodeRuntime:
             with contextlib.suppress(NetworkError):  # the lease expires anyway
                 self.lease.release()
             self._forget_term()
-            self.hear_additions(True)
+            self.watch_added_addresses(True)
             self.dispatch(events.Refused(error.message))
             return
         self._announce()
         announced_at = boot_time_s()
         self.advertiser.start(announced_at)
-        self.services.go(ACTIVE, self.core.why, effect.term, effect.released)
+        self.services.set_stage(ACTIVE, self.core.why, effect.term, effect.released)
         self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
         self._record_outage(announced_at, effect.released)
         if self.core.plan.peer and effect.term != self.core.start.adopt:
@@ -472,7 +472,7 @@ class NodeRuntime:
     def _release(self) -> None:
         self.announcer.stop()
         self.advertiser.stop()
-        self.hear_additions(True)
+        self.watch_added_addresses(True)
         try:
             self.lease.release()
         except NetworkError as error:
@@ -483,7 +483,7 @@ class NodeRuntime:
                 (Sentence("the kernel removes them when their lease expires"),),
             )
         self._forget_term()
-        self.services.go(PASSIVE, self.core.why, self.core.term)
+        self.services.set_stage(PASSIVE, self.core.why, self.core.term)
 
     def remember_term(self, term: Term) -> None:
         """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
@@ -527,7 +527,7 @@ class NodeRuntime:
         after = boot_time_s()
         if self.core.takeover.renews_write_lease():
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
-        self.services.pet(before)
+        self.services.feed_watchdog(before)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
         self.dispatch(events.Renewed(after))
         self._report_refusals()
@@ -581,7 +581,7 @@ class NodeRuntime:
             self._kept_macs = macs
             self.writer.keep("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
         if self.core.role is Role.PASSIVE:
-            self.services.pet(now)  # an active gateway does this with each renewal
+            self.services.feed_watchdog(now)  # an active gateway does this with each renewal
         for path in (*self.udp.values(), *self.former.values()):
             path.open()
         if self.writer.reserved != self._reported_reserved:

@@ -24,7 +24,7 @@ from ..errors import ClusterError
 from ..linux.clock import machine_boot_id
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..sentence import Sentence
-from .data_freshness import seconds_ago
+from .data_freshness import boot_time_of
 
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
@@ -145,7 +145,7 @@ def start_conditions(
     last: ActiveTerm | None,
     valid_s: float,
     hold_s: float,
-    standing: DataFreshness,
+    data_freshness: DataFreshness,
     now: float,
     claim: bool = False,
     maintenance: bool = False,
@@ -167,7 +167,7 @@ def start_conditions(
         asked=adopted is not None and adopted.asked,
         claim=claim,
         maintenance=maintenance,
-        followed=standing.followed,
-        behind=standing.followed or standing.behind,
-        degraded_since=seconds_ago(standing.degraded_at, now),
+        followed=data_freshness.followed,
+        behind=data_freshness.followed or data_freshness.behind,
+        degraded_since=boot_time_of(data_freshness.degraded_at, now),
     )

@@ -141,7 +141,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             ),
             Sentence("Check the interface on both gateways. For example, IPv6 may be disabled on it."),
         )
-    if stray := runtime.reconciler.lasting_stray(now):
+    if stray := runtime.reconciler.persistent_stray(now):
         yield Alarm(
             "stray",
             "critical",
@@ -532,11 +532,11 @@ def _phase_text(core: Core) -> str:
     arbiter = core.arbiter
     if core.passive.waits_for_data():
         return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
-    if core.phase is Phase.WAITING and arbiter.word is ArbiterReply.DENIED:
+    if core.phase is Phase.WAITING and arbiter.reply is ArbiterReply.DENIED:
         return Sentence(
             "This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s serve.", peer=peer
         )
-    if core.phase is Phase.WAITING and arbiter.use is ArbiterUse.REQUIRED and arbiter.word is ArbiterReply.SILENT:
+    if core.phase is Phase.WAITING and arbiter.use is ArbiterUse.REQUIRED and arbiter.reply is ArbiterReply.SILENT:
         return Sentence(
             "This gateway receives no heartbeats. It stays passive because the arbiter, which is "
             "required, does not answer."

@@ -79,7 +79,7 @@ class PlannedAddress:
     virtual_mac: bool
 
 
-def shared_of(settings: Settings) -> list[PlannedAddress]:
+def planned_addresses(settings: Settings) -> list[PlannedAddress]:
     """Return all shared addresses: virtual IPs, then networks, their virtual link-local addresses, then aliases."""
     virtual = {vip.port for vip in settings.virtual_ips if vip.virtual_mac}
     lans6 = dict.fromkeys(lan.port for lan in settings.networks if lan.address.version == 6)
@@ -97,12 +97,12 @@ def shared_of(settings: Settings) -> list[PlannedAddress]:
 def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return all shared addresses by port: those of virtual IPs first, then of networks, then of aliases."""
     by_port: dict[str, list[PlannedAddress]] = {}
-    for planned in shared_of(settings):
+    for planned in planned_addresses(settings):
         by_port.setdefault(planned.port, []).append(planned)
     return by_port
 
 
-def watched_of(settings: Settings) -> dict[str, list[PlannedAddress]]:
+def watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return the addresses that are probed on each port, in an order that is the same on both gateways.
 
     A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
@@ -132,7 +132,7 @@ def reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[s
     return references
 
 
-def advertised_of(settings: Settings) -> dict[str, Advertisement]:
+def advertisements_by_port(settings: Settings) -> dict[str, Advertisement]:
     """Return one router advertisement per port, covering all its networks."""
     advertisements: dict[str, Advertisement] = {}
     for lan in settings.networks:
@@ -153,9 +153,9 @@ def advertised_of(settings: Settings) -> dict[str, Advertisement]:
     return advertisements
 
 
-def ports_of(settings: Settings) -> tuple[str, ...]:
+def watched_port_names(settings: Settings) -> tuple[str, ...]:
     """Return the ports that are watched."""
-    return tuple(watched_of(settings))
+    return tuple(watched_addresses(settings))
 
 
 def virtual_mac_of(settings: Settings, port: str) -> str:
@@ -191,7 +191,7 @@ def ethernet_paths(membership: Membership) -> list[EthernetPlan]:
         return []
     return [
         EthernetPlan(f"{port} (Ethernet)", path_tag("ethernet", index), port)
-        for index, port in enumerate(ports_of(membership.settings))
+        for index, port in enumerate(watched_port_names(membership.settings))
     ]
 
 
@@ -208,7 +208,7 @@ def core_plan(
     """Return the settings that the core needs. :class:`Plan` describes the parameters."""
     settings = membership.settings
     peer = settings.peer_of(membership.node_id)
-    watched = watched_of(settings)
+    watched = watched_addresses(settings)
     ports = tuple(watched)
     return Plan(
         node=membership.node_id,
@@ -237,7 +237,7 @@ def core_plan(
     )
 
 
-def codec_for(membership: Membership, incarnation: bytes) -> Codec:
+def create_codec(membership: Membership, incarnation: bytes) -> Codec:
     """Return the codec of a membership."""
     peer = membership.settings.peer_of(membership.node_id)
     return Codec(
@@ -251,7 +251,7 @@ def codec_for(membership: Membership, incarnation: bytes) -> Codec:
     )
 
 
-def eviction_for(membership: Membership) -> EvictionNotice:
+def create_eviction_notice(membership: Membership) -> EvictionNotice:
     """Return the codec of this cluster's eviction notices."""
     keys, retired = ({key.key_id: key.secret for key in ring} for ring in (membership.keys, membership.retired))
     return EvictionNotice(_cluster_bytes(membership), keys, retired)

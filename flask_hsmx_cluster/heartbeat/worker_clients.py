@@ -247,7 +247,7 @@ class ServicesClient:
     def fileno(self) -> int | None:
         return self._link.fileno() if self._link else None
 
-    def go(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
+    def set_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
         """Send a new stage; False if no answer is to be waited for.
 
         :param reason: why the role changes, in words.
@@ -260,7 +260,7 @@ class ServicesClient:
         self._released = released
         return self._send_stage(boot_time_s()) and stage in self.awaited
 
-    def pet(self, at: float) -> None:
+    def feed_watchdog(self, at: float) -> None:
         """Feed the worker's watchdog, and repeat the current stage.
 
         :param at: when the addresses' lease was about to be renewed, boot time in s.

@@ -148,7 +148,3 @@ def _round_up_scale(name: str, highest: float) -> float:
 
 def _to_timestamp(at: str) -> float:
     return datetime.fromisoformat(at).timestamp()
-
-
-# Former names.
-graphs = draw_graphs

@@ -187,4 +187,4 @@ def _secrets_of(revision: Revision) -> set[str]:
 
 
 def _read_journal() -> JournalPart:
-    return {"systemd": machine.journal() if logs.to_journal() else [], "agent": machine.tail(list(RECENT.lines))}
+    return {"systemd": machine.journal() if logs.logs_to_journal() else [], "agent": machine.tail(list(RECENT.lines))}

@@ -213,26 +213,3 @@ def _describe_alarm(key: str) -> str:
     if subject == "peer" and name:
         return _("other gateway, %(what)s", what=_describe_alarm(name))
     return key.replace("_", " ")
-
-
-# Former names.
-spans = list_spans
-states = list_states
-sign = describe_severity
-incident_sign = describe_incident_severity
-title = describe_incident
-reason = describe_reason
-outage = format_outage
-outage_method = describe_outage_method
-mark = describe_mark
-totals = list_state_totals
-lane = describe_lane
-gap_title = describe_gap
-gap_reason = explain_gap
-clock_notes = list_clock_corrections
-relative = format_offset
-metrics = list_metrics
-value = format_metric
-summary = summarize_metric
-event_title = describe_event
-event_kind = describe_event_kind

@@ -15,7 +15,7 @@ from ..replication.quarantine.masking import mask_event
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, page, send
+from ..web.page import PageResponse, page, send
 from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS
@@ -65,7 +65,7 @@ def _mask_incident(details: IncidentDetails) -> IncidentDetails:
 
 
 @needs("view")
-def events() -> Answer:
+def events() -> PageResponse:
     """Show this gateway's events, newest first, with the evidence."""
     before = _requested_cursor()
     listed_events = send(ListEvents(limit=PAGE_SIZE, before=before))["events"]
@@ -74,7 +74,7 @@ def events() -> Answer:
 
 
 @needs("view")
-def history() -> Answer:
+def history() -> PageResponse:
     """Show the strip, the graphs and the incidents of a time span."""
     before = _requested_cursor()
     query = (
@@ -108,7 +108,7 @@ def strip_part() -> Response:
 
 
 @needs("view")
-def incident(link: str) -> Answer:
+def incident(link: str) -> PageResponse:
     """Show both gateways' events around an event, in one order."""
     if not re.fullmatch(INCIDENT_ID, link):
         abort(404)

@@ -33,7 +33,7 @@ class NetworkInterface:
     apart: bool = False
 
 
-def stated(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
+def configured_addresses(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
     """Return the own addresses that one gateway is to have, by port; other ports are not named."""
     return {entry.port: entry.addresses[node_id] for entry in interfaces if node_id in entry.addresses}
 

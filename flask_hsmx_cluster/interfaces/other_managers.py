@@ -303,7 +303,7 @@ def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager
     shared = {name: index for name, index in indices.items() if name in wanted}
     links = {name: index for name, index in indices.items() if name in ends.values()}
     return find_managers(
-        shared, {str(planned.address.ip) for planned in topology.shared_of(settings)}, root, links, [*ends]
+        shared, {str(planned.address.ip) for planned in topology.planned_addresses(settings)}, root, links, [*ends]
     )
 
 
@@ -351,7 +351,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
 
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
     """Warn of a port that sends router advertisements but does not forward packets."""
-    for name in topology.advertised_of(settings):
+    for name in topology.advertisements_by_port(settings):
         if forwards(name, 6) is False:
             yield Finding(
                 "not_forwarding",

@@ -19,14 +19,16 @@ from ..settings.addressing import (
 from ..settings.model import Settings
 from ..settings.ports import KnownPorts, own_addresses
 from ..values import Address, Interface
-from .config import MAX_INTERFACES, NetworkInterface, stated
+from .config import MAX_INTERFACES, NetworkInterface, configured_addresses
 
 _UNKNOWN = Sentence("an unknown gateway")
 
 
 def with_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
     """Return the ports that are known, with the own addresses that the settings are about to give them."""
-    return {node: _with_addresses(ports, stated(settings.interfaces, node)) for node, ports in known.items()}
+    return {
+        node: _with_addresses(ports, configured_addresses(settings.interfaces, node)) for node, ports in known.items()
+    }
 
 
 def _with_addresses(ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, PortJson]:

@@ -108,7 +108,7 @@ class SharedRoute:
     index: int
 
 
-def placed(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
+def place_on_port(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
     """Return the address as it is configured on the port, or on the port's macvlan.
 
     If the port has its own address in the subnet, the shared one is a /32 (/128): the connected route already exists

@@ -9,8 +9,6 @@ from functools import cache
 from ipaddress import ip_address
 
 from .. import logs
-from .frame_builder import FrameRequest as FrameRequest
-from .frame_builder import build_frames as build_frames
 
 #: Offsets of the sender's and the target's IPv4 address in an ARP frame.
 _SENDER_AT = 28

@@ -440,7 +440,7 @@ class MonitorSocket:
     def close(self) -> None:
         self._socket.close()
 
-    def hear_additions(self, on: bool) -> None:
+    def watch_added_addresses(self, on: bool) -> None:
         """Receive all added addresses, or only permanent ones: the kernel reports each renewal as an addition."""
         if on:
             # Detaching fails harmlessly if no filter is attached.

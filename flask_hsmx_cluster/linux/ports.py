@@ -32,7 +32,7 @@ _LIST_PROXIES = struct.pack("=IHHII10xBx", 28, _RTM_GETNEIGH, NLM_F_REQUEST | NL
 
 
 @dataclass(frozen=True)
-class HeldAddress:
+class PortAddress:
     """An address in the kernel. ``valid_s`` is its remaining lifetime; None if permanent."""
 
     interface: Interface
@@ -49,7 +49,7 @@ class Port:
     kind: str
     mtu: int
     carrier: bool
-    addresses: tuple[HeldAddress, ...]
+    addresses: tuple[PortAddress, ...]
 
     @cached_property
     def own_networks(self) -> frozenset[IPv4Network | IPv6Network]:
@@ -62,10 +62,10 @@ def read_ports(requests: RequestSocket) -> list[Port]:
 
     :raises NetworkError: the kernel did not answer.
     """
-    addresses: dict[int, list[HeldAddress]] = {}
+    addresses: dict[int, list[PortAddress]] = {}
     for message in requests.addresses():
         addresses.setdefault(message.device, []).append(
-            HeldAddress(ip_interface((message.address, message.prefixlen)), message.valid_s)
+            PortAddress(ip_interface((message.address, message.prefixlen)), message.valid_s)
         )
     ports = []
     for link in requests.links():

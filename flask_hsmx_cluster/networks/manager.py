@@ -14,8 +14,8 @@ from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
 from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding
-from ..firewall.kept_table import KeptTable
-from ..firewall.named_ports import left_behind, read_references
+from ..firewall.kept_table import ManagedTable
+from ..firewall.named_ports import find_broken_references, read_references
 from ..heartbeat.interface import HeartbeatService
 from ..linux.clock import boot_time_s
 from ..linux.ports import exists
@@ -74,7 +74,7 @@ class NetworksManager(Manager):
         self._sysctls: list[PortSysctls] = []
         self._machine_sysctls = MachineSysctls((), ())
         self._proxy_guard = ProxyGuard()
-        self._steering_table = KeptTable("netdev", steering.TABLE)
+        self._steering_table = ManagedTable("netdev", steering.TABLE)
         self._steering: list[Steering] = []
         self._active = False
         self._checked_at: float | None = None
@@ -250,7 +250,9 @@ class NetworksManager(Manager):
         removed = _virtual_ports(self._applied_settings()) - _virtual_ports(settings)
         for name in sorted(removed):
             device = device_name(name)
-            if places := sorted({reference.place for reference in left_behind(read_references(), device, name)}):
+            if places := sorted(
+                {reference.place for reference in find_broken_references(read_references(), device, name)}
+            ):
                 findings.append(unmatched_finding(self._config.node_name, device, name, places))
         return findings
 

@@ -11,7 +11,7 @@ import json
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from ..firewall.kept_table import KeptTable, name_set
+from ..firewall.kept_table import ManagedTable, name_set
 from ..firewall.named_ports import PROXY_MARK
 from ..linux import nftables
 from ..linux.nftables import ToolFailed
@@ -33,7 +33,7 @@ class ProxyGuard:
     """Sets its tables and routing rules only while this machine proxies."""
 
     def __init__(self) -> None:
-        self._tables = {family: KeptTable(family, TABLE) for family in _FAMILIES}
+        self._tables = {family: ManagedTable(family, TABLE) for family in _FAMILIES}
         self._bodies: dict[str, str] = {}
         self._ports: Sequence[SharedPort] = ()
         self._shared_devices: list[str] = []

@@ -13,8 +13,7 @@ from ipaddress import ip_interface
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.addressing import PORT_NAME, NetworkIndex, address_fault, address_finding
-from ..settings.model import MAX_SIZE, Settings, to_dict
-from ..settings.model import router_of as router_of
+from ..settings.model import MAX_SIZE, Settings, router_of, to_dict
 from ..settings.ports import KnownPorts, own_addresses
 from ..values import Address, Interface
 from .config import (

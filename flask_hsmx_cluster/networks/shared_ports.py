@@ -33,7 +33,7 @@ class SharedPort:
 
 def shared_ports(settings: Settings) -> list[SharedPort]:
     """Return every port with a shared address."""
-    advertised = topology.advertised_of(settings)
+    advertised = topology.advertisements_by_port(settings)
     return [
         SharedPort(
             name,

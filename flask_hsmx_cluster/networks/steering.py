@@ -12,7 +12,7 @@ from ipaddress import ip_interface
 
 from ..core.health.ports import PortJson
 from ..errors import Finding
-from ..firewall.named_ports import Need, PortReference, left_behind
+from ..firewall.named_ports import Need, PortReference, find_broken_references
 from ..linux.nftables import checked_port
 from ..linux.ports import read_sysctl
 from ..linux.virtual_mac import device_name
@@ -55,7 +55,7 @@ def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[
     }
     affected = [
         reference
-        for reference in left_behind(references, port.name, device)
+        for reference in find_broken_references(references, port.name, device)
         if (routed_by_device if reference.need is Need.OUTGOING else versions).intersection(reference.versions)
     ]
     curable = [
@@ -64,7 +64,9 @@ def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[
         if reference.need is Need.INCOMING
         or (reference.need is Need.BOTH and routed_by_device.isdisjoint(reference.versions))
     ]
-    needs_device = any(reference.need is not Need.OUTGOING for reference in left_behind(references, device, port.name))
+    needs_device = any(
+        reference.need is not Need.OUTGOING for reference in find_broken_references(references, device, port.name)
+    )
     if needs_device or (4 in routed_by_device and _filters_strictly(port.name)):
         curable = []
     return Steering(port, kernel_port["mac"], bool(curable), _places(affected), _places({*affected} - {*curable}))

@@ -21,7 +21,7 @@ from ..translate import gettext as _
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, ports, send
+from ..web.page import PageResponse, ports, send
 from . import alias_import, edit
 from . import text as advertising
 from .config import ADVERTISE
@@ -129,7 +129,7 @@ class NetworksPage(EntryPage[_NetworkForm]):
         form.kind: form for form in (NetworkForm, AliasForm, AliasListForm, RouteForm)
     }
 
-    def add(self, kind: str = "") -> Answer:
+    def add(self, kind: str = "") -> PageResponse:
         """Add entries, or preview a list of aliases."""
         if kind not in self.forms:
             return redirect(url_for(".index"))
@@ -141,7 +141,7 @@ class NetworksPage(EntryPage[_NetworkForm]):
             return self.index(form, 422)
         return self.index(form, preview=form.alias_list.preview())
 
-    def remove(self, name: str = "") -> Answer:
+    def remove(self, name: str = "") -> PageResponse:
         """Remove the ticked entries."""
         if not (names := request.form.getlist("names")[: 2 * PAGE_SIZE]):
             raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))

@@ -14,16 +14,16 @@ from typing import NotRequired, TypedDict
 
 from .. import logs
 from ..core.settings.json_form import TargetJson
+from ..core.settings.notify import Target
 from ..errors import ClusterError, cause_of
 from ..sentence import Sentence, joined, with_keys
 from . import mail, syslog, webhook
-from .config import Target
-from .delivery import ALL_S, DeliveryFailed
+from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
 from .message import Message, MessageJson
 from .splitting import Delivery
 
 #: Address space limit against oversized replies, bytes.
-MEMORY = 512 * 1024 * 1024
+MAX_MEMORY_BYTES = 512 * 1024 * 1024
 _TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
 
 
@@ -74,9 +74,9 @@ def _send(request: SendRequest, part: Message) -> str:
 
 def main() -> None:
     logs.set_up()
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     request = json.load(sys.stdin)
-    within_s = max(ALL_S, int(request.get("within_s", 0)))
+    within_s = max(TOTAL_TIMEOUT_S, int(request.get("within_s", 0)))
     signal.signal(signal.SIGALRM, partial(_on_timeout, within_s))
     signal.alarm(within_s)
     result = answer(request)

@@ -8,8 +8,8 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
+from ..core.settings.notify import Target
 from ..values import Json
-from .config import Target
 from .localised import LocalisedLayout
 from .message import Message
 

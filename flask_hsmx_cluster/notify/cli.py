@@ -15,14 +15,14 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
+from ..core.settings import notify as config
 from ..core.settings.json_form import SettingsJson, TargetJson
 from ..errors import ChecksFailed
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
 from ..values import Json, read
-from . import config
 from .api import STATUS, SendTestMessage, TargetStatus
-from .parsing import normalised
+from .parsing import normalise_target
 from .web import TARGETS, check_target, describe_state, describe_test
 
 
@@ -106,7 +106,7 @@ def test(name: str) -> Output:
 
 
 def _parse_target(typed: Json, current: SettingsJson) -> TargetJson:
-    row = read(TargetJson, normalised(typed))
+    row = read(TargetJson, normalise_target(typed))
     changed = TARGETS.saved(current, row, new=row["name"] not in TARGETS.by_name(current))
     if findings := check_target(row, changed, current):
         raise ChecksFailed(findings)

@@ -5,25 +5,7 @@ from __future__ import annotations
 import re
 from urllib.parse import SplitResult
 
-from ..core.settings.notify import FORMATS as FORMATS
-from ..core.settings.notify import HIDDEN_PATH as HIDDEN_PATH
-from ..core.settings.notify import KEY as KEY
-from ..core.settings.notify import KINDS as KINDS
-from ..core.settings.notify import MAX_RECIPIENTS as MAX_RECIPIENTS
-from ..core.settings.notify import MAX_TARGETS as MAX_TARGETS
-from ..core.settings.notify import MAX_TEXT_LENGTH as MAX_TEXT_LENGTH
-from ..core.settings.notify import MAX_URL_LENGTH as MAX_URL_LENGTH
-from ..core.settings.notify import REMIND_H as REMIND_H
-from ..core.settings.notify import REPEAT_MIN as REPEAT_MIN
-from ..core.settings.notify import SECURITY as SECURITY
-from ..core.settings.notify import SEVERITIES as SEVERITIES
-from ..core.settings.notify import URL_PROTOCOL as URL_PROTOCOL
 from ..core.settings.notify import Target
-from ..core.settings.notify import mail_server as mail_server
-from ..core.settings.notify import masked_address as masked_address
-from ..core.settings.notify import syslog_server as syslog_server
-from ..core.settings.notify import webhook as webhook
-from ..settings.credentials import without_tokens as without_tokens
 
 __all__ = ["Target", "webhook_format"]
 

@@ -27,10 +27,10 @@ class _Connection(Protocol):
 T = TypeVar("T", bound=_Connection)
 
 #: Connect and reply timeouts. Servers delay on purpose and scan the content.
-STEP_S = 8.0
-ANSWER_S = 30.0
+SOCKET_TIMEOUT_S = 8.0
+REPLY_TIMEOUT_S = 30.0
 #: Total timeout, unless the agent allows more. An agent of version 0.1 kills this process after 30 s.
-ALL_S = 20
+TOTAL_TIMEOUT_S = 20
 #: Characters of a server's answer that are shown.
 MAX_ANSWER = 200
 CHECK_PORT = Sentence("Check the port and the encryption setting.")

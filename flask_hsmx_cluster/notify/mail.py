@@ -14,13 +14,13 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
+from ..core.settings.notify import Target, mail_server
 from ..sentence import Sentence, joined
 from ..settings.redaction import secrets_in
-from .config import Target, mail_server
 from .delivery import (
-    ANSWER_S,
     CHECK_PORT,
-    STEP_S,
+    REPLY_TIMEOUT_S,
+    SOCKET_TIMEOUT_S,
     ContentRefused,
     DeliveryFailed,
     PartlyDelivered,
@@ -270,7 +270,7 @@ class _SMTP(smtplib.SMTP):
 
     def getreply(self) -> tuple[int, bytes]:
         if self.sock is not None:
-            self.sock.settimeout(ANSWER_S)
+            self.sock.settimeout(REPLY_TIMEOUT_S)
         return super().getreply()
 
     def ehlo(self, name: str = "") -> tuple[int, bytes]:
@@ -295,12 +295,12 @@ class _SMTPS(_SMTP, smtplib.SMTP_SSL):
 
 def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
     if target.security == "none":
-        return _SMTP(host, port, greeting, timeout=STEP_S)
+        return _SMTP(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
 
     def connect(context: ssl.SSLContext) -> smtplib.SMTP:
         if target.security == "tls":
-            return _SMTPS(host, port, greeting, timeout=STEP_S, context=context)
-        server = _SMTP(host, port, greeting, timeout=STEP_S)
+            return _SMTPS(host, port, greeting, timeout=SOCKET_TIMEOUT_S, context=context)
+        server = _SMTP(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
         try:
             server.starttls(context=context)  # raises if not offered: never fall back to plain text
         except BaseException:

@@ -22,12 +22,12 @@ from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import provides
 from ..core.rpc.dispatch import handles
+from ..core.settings.notify import Target
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..linux.clock import boot_time_s, wall_time
 from ..peer.rpc import PeerRPC
 from ..sentence import Sentence, joined
 from . import api, policy
-from .config import Target
 from .message import Message, Notice, clean
 from .peer_api import AlarmText, ForwardNotices, NotificationHistory, ReportedAlarm
 from .policy import Limits, TargetState
@@ -75,7 +75,7 @@ COVERED_EVENTS = (
     "terms_used_up",
 )
 #: Limit on the alarms in one report.
-MAX_REPORTED = 200
+MAX_REPORTED_ALARMS = 200
 #: A passive gateway that is not ready is an alarm after this time, s.
 NOT_READY_ALARM_DELAY_S = 60.0
 log = logging.getLogger(__name__)
@@ -89,11 +89,11 @@ MAX_REPORT_AGE_S = 90.0
 #: A passive gateway notifies directly after failing to forward for this long, s.
 FORWARD_TIMEOUT_S = 15.0
 #: Limit on senders that run at once.
-MAX_SENDING = 3
+MAX_SENDERS = 3
 #: Limit on the events that are examined or forwarded at once.
 MAX_EVENTS = 100
 #: How many ids of the peer's notices are remembered.
-MAX_TAKEN = 1000
+MAX_RECEIVED_IDS = 1000
 #: This many failed deliveries in a row raise an alarm.
 FAILURES_FOR_ALARM = 3
 
@@ -105,7 +105,7 @@ def collect_alarms(rows: Iterable[AlarmText], node: str, other: str, gateway: st
     :param other: id of its peer; empty if there is none.
     """
     notices = {}
-    for row in list(rows)[:MAX_REPORTED]:
+    for row in list(rows)[:MAX_REPORTED_ALARMS]:
         key = clean(row["key"])
         severity = "critical" if row["severity"] == "critical" else "warning"
         ident = identify_alarm(key, node, other)
@@ -308,7 +308,7 @@ class NotifyManager(Manager):
         return {}, {peer} if peer else set()
 
     def _may_send(self, name: str) -> bool:
-        return name not in self._senders and len(self._senders) < MAX_SENDING
+        return name not in self._senders and len(self._senders) < MAX_SENDERS
 
     def _retry_deferred(self, targets: dict[str, Target]) -> None:
         """Retry deferred recipients. This runs in either role, because the peer does not know them."""
@@ -440,7 +440,7 @@ class NotifyManager(Manager):
             self._peer_report = now, request.sender, alarms
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
             new = received - self._received_ids.keys()  # they are repeated after a lost reply
-            self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_TAKEN:])
+            self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
                 self._state_file.targets[name].add_events(fresh, now, limits_of(target))

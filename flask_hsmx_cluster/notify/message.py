@@ -7,15 +7,15 @@ from dataclasses import dataclass, replace
 from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
+from ..core.settings.notify import SEVERITIES
 from ..sentence import Sentence, joined, printable_only, restored, with_keys
 from ..values import REQUIRED, between, one_of, read, write
-from .config import SEVERITIES
 
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
 #: be notified. ``event``: a recorded event. ``test``: an operator's test.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
 #: Longest text of a notice, characters.
-LONGEST = 600
+MAX_TEXT_LENGTH = 600
 #: Longest subject, characters.
 MAX_SUBJECT = 150
 #: Programs match these words in syslog and webhooks.
@@ -37,9 +37,9 @@ def clean(value: object) -> str:
     """
     if not isinstance(value, str):
         raise ValueError("expected a text")
-    if len(value) <= LONGEST and value.isprintable():
+    if len(value) <= MAX_TEXT_LENGTH and value.isprintable():
         return value  # a sentence keeps its key
-    return printable_only(value[:LONGEST], " ")
+    return printable_only(value[:MAX_TEXT_LENGTH], " ")
 
 
 #: A text from another process, which :func:`.values.read` cleans.

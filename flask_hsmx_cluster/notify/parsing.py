@@ -9,9 +9,9 @@ import re
 from contextlib import suppress
 from ipaddress import IPv6Address
 
+from ..core.settings.notify import MAX_URL_LENGTH
 from ..settings.parsing import tidy
 from ..values import Json
-from .config import MAX_URL_LENGTH
 from .rules import MAILBOX
 
 #: ``"Any name" <address>``, ``Dr. Surname, Name <address>``, a ``(comment)``, or a bare address.
@@ -26,7 +26,7 @@ _FINGERPRINT_LABEL = re.compile(r"^sha-?256(?: fingerprint)? ?[:=]?")
 _SYSLOG_TRANSPORTS = {"601": "tcp", "6514": "tls"}
 
 
-def normalised(typed: Json) -> Json:
+def normalise_target(typed: Json) -> Json:
     """Return a target in its stored form. Missing values and values of another type are left alone."""
     row = dict(typed)
     for key in ("kind", "security", "least"):

@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.settings.notify import SEVERITIES
 from ..sentence import Sentence, joined
 from ..values import between
-from .config import SEVERITIES
 from .message import Notice, at_least
 
 #: Notices within this time are batched into one message, s.

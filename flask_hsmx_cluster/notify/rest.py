@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from ..core.settings.notify import MAX_TARGETS
 from ..core.web import rest
-from .parsing import normalised
+from .parsing import normalise_target
 
 
 @rest.normalises("settings")
 def normalise_targets(settings: object) -> object:
     if isinstance(settings, dict) and isinstance(targets := settings.get("notify"), list):
-        targets[:MAX_TARGETS] = [normalised(row) if isinstance(row, dict) else row for row in targets[:MAX_TARGETS]]
+        targets[:MAX_TARGETS] = [
+            normalise_target(row) if isinstance(row, dict) else row for row in targets[:MAX_TARGETS]
+        ]
     return settings

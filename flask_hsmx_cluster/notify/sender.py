@@ -9,18 +9,18 @@ from contextlib import suppress
 from typing import BinaryIO
 
 from ..agent.workers import BARE, parse_message
+from ..core.settings.notify import Target
 from ..linux import file_io
 from ..linux.clock import boot_time_s
 from ..linux.interpreter import module_command
 from ..sentence import Sentence
-from .config import Target
 from .message import Message
 
 #: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
 SEND_TIMEOUT_S = 130.0
 TEST_SEND_TIMEOUT_S = 30.0
 #: The sender's own timeout is this much shorter, s.
-EARLIER_S = 10.0
+TIMEOUT_MARGIN_S = 10.0
 #: Limit on the sender's output, bytes.
 MAX_OUTPUT = 65536
 
@@ -37,7 +37,11 @@ class SenderProcess:
         self.deferred_recipients: tuple[str, ...] = ()  #: recipients that the server has deferred
         self.sent: tuple[str, ...] = ()  #: after a failure: ids of the notices that have arrived before it
         self._timeout_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
-        arguments = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._timeout_s - EARLIER_S}
+        arguments = {
+            "target": target.as_dict(),
+            "message": message.as_dict(),
+            "within_s": self._timeout_s - TIMEOUT_MARGIN_S,
+        }
         self._began_at = boot_time_s()
         self._output = _open_memory_file()
         try:

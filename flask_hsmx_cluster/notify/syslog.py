@@ -10,11 +10,11 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
+from ..core.settings.notify import Target, syslog_server
 from ..errors import cause_of
 from ..sentence import Sentence
 from . import message
-from .config import Target, syslog_server
-from .delivery import STEP_S, DeliveryFailed, failure
+from .delivery import SOCKET_TIMEOUT_S, DeliveryFailed, failure
 from .message import Message, Notice
 
 #: Facility *daemon*, times eight.
@@ -89,7 +89,7 @@ def _connect(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     problem: OSError = OSError("no address")
     for family, _kind, _protocol, _name, address in socket.getaddrinfo(host, port, type=kind):
         connection = socket.socket(family, kind)
-        connection.settimeout(STEP_S)
+        connection.settimeout(SOCKET_TIMEOUT_S)
         try:
             connection.connect(address)
             return connection
@@ -101,7 +101,7 @@ def _connect(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
 
 def _send_unix(path: str, lines: list[bytes]) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
-        connection.settimeout(STEP_S)
+        connection.settimeout(SOCKET_TIMEOUT_S)
         try:
             connection.connect(path)
         except (ConnectionRefusedError, PermissionError) as error:

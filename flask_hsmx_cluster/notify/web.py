@@ -28,10 +28,10 @@ from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import ChoiceField, clean, trimmed
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, demand, send, show_message
+from ..web.page import PageResponse, require_valid_form, send, show_message
 from . import rules
 from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
-from .parsing import normalised
+from .parsing import normalise_target
 
 TARGETS = NamedEntries[TargetJson](
     config.KEY,
@@ -69,7 +69,7 @@ class TargetForm(EntryForm):
         ]
 
     def row(self) -> TargetJson:
-        row: TargetJson = read(_UncheckedTarget, normalised({**self.entered_values(), "kind": self.kind}))
+        row: TargetJson = read(_UncheckedTarget, normalise_target({**self.entered_values(), "kind": self.kind}))
         return row
 
 
@@ -124,7 +124,7 @@ class TargetsPage(EntryPage[TargetForm]):
     def apply_form(self, form: TargetForm) -> SettingsJson:
         return TARGETS.saved(self.settings, form.row(), new=not form.entry)
 
-    def remove(self, name: str) -> Answer:
+    def remove(self, name: str) -> PageResponse:
         return self.save_removal(lambda: TARGETS.removed(self.settings, name))
 
     def check(self, form: TargetForm, wanted: SettingsJson) -> list[Finding]:
@@ -146,9 +146,9 @@ def register(blueprint: Blueprint) -> None:
 
 
 @needs("administer")
-def test_target(name: str) -> Answer:
+def test_target(name: str) -> PageResponse:
     """Send a test message, and show the server's reply."""
-    demand(RevisionForm())
+    require_valid_form(RevisionForm())
     report = send(SendTestMessage(name=name))
     show_message(describe_test(name, report), "ok" if report["delivered"] else "bad")
     return TargetsPage.redirect_to_list()

@@ -10,17 +10,26 @@ import ssl
 import time
 from typing import TypedDict
 
+from ..core.settings.notify import Target, webhook
 from ..errors import cause_of
 from ..http_tls import read_body
 from ..sentence import Sentence
 from ..settings.redaction import secrets_in
 from .chat import BUILDERS, Request
-from .config import Target, webhook, webhook_format
-from .delivery import ANSWER_S, STEP_S, ContentRefused, DeliveryFailed, connect_verified, excerpt, failure
+from .config import webhook_format
+from .delivery import (
+    REPLY_TIMEOUT_S,
+    SOCKET_TIMEOUT_S,
+    ContentRefused,
+    DeliveryFailed,
+    connect_verified,
+    excerpt,
+    failure,
+)
 from .message import Layout, Message
 
 #: Maximum number of response bytes to read.
-ANSWER_READ = 4096
+MAX_REPLY_BYTES = 4096
 #: Errors that concern the URL, the login, the rate or an outage. Receivers refuse a size or a text with any other.
 _RECEIVER_STATUSES = (401, 404, 405, 407, 408, 410, 429, 503, 504)
 _SEE_LOG = Sentence("See the receiver's log.")
@@ -43,7 +52,7 @@ def send(target: Target, message: Message) -> str:
         try:
             signed = build_headers(target, request.body, int(time.time()))
             connection.request("POST", path, request.body, {**signed, **request.headers})
-            connection.sock.settimeout(ANSWER_S)
+            connection.sock.settimeout(REPLY_TIMEOUT_S)
             with connection.getresponse() as answer:
                 text = _read_reply_text(answer, secrets)
         finally:
@@ -155,17 +164,17 @@ def build_headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
 def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
-        return excerpt(read_body(answer, ANSWER_READ), secrets)
+        return excerpt(read_body(answer, MAX_REPLY_BYTES), secrets)
     except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
         return ""
 
 
 def _connect(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:
     if scheme == "http":
-        return http.client.HTTPConnection(host, port, timeout=STEP_S)
+        return http.client.HTTPConnection(host, port, timeout=SOCKET_TIMEOUT_S)
 
     def connect(context: ssl.SSLContext) -> http.client.HTTPSConnection:
-        connection = http.client.HTTPSConnection(host, port, timeout=STEP_S, context=context)
+        connection = http.client.HTTPSConnection(host, port, timeout=SOCKET_TIMEOUT_S, context=context)
         try:
             connection.connect()
         except BaseException:

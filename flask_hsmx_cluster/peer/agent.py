@@ -9,7 +9,7 @@ from ..networks.manager import NetworksManager
 from ..preflight.runner import LocalPreflight
 from ..replication.manager import ReplicationManager
 from .create import CreateHandler
-from .invitation import Creator
+from .invitation import InvitationManager
 from .join import JoinManager
 from .leave import LeaveHandler
 from .path_mtu import PathMtu
@@ -29,7 +29,7 @@ def register(agent: Agent) -> None:
     preflight = agent.add(
         LocalPreflight(cluster, heartbeat, config, firewall, path_mtu, replication, arbiter, networks)
     )
-    invitations = agent.add(Creator(cluster, store, heartbeat, config, replication))
+    invitations = agent.add(InvitationManager(cluster, store, heartbeat, config, replication))
     agent.add(CreateHandler(cluster, store, config, preflight, invitations, replication))
     agent.add(JoinManager(cluster, store, heartbeat, config, agent.rpc, agent.post, path_mtu, replication))
     agent.add(

@@ -16,9 +16,9 @@ from ..sentence import Sentence
 from ..settings import revisions
 from ..settings.model import from_dict
 from ..settings.revisions import RevisionState
-from ..settings.sync import filled
+from ..settings.sync import complete_settings
 from . import api
-from .invitation import Creator
+from .invitation import InvitationManager
 
 
 class CreateHandler:
@@ -30,7 +30,7 @@ class CreateHandler:
         store: NodeStore,
         config: AgentConfig,
         preflight: LocalPreflight,
-        invitations: Creator,
+        invitations: InvitationManager,
         replication: ReplicationManager | None,
     ) -> None:
         self._cluster = cluster
@@ -47,7 +47,9 @@ class CreateHandler:
             cluster.require_unformed()
             former_id = cluster.node_id
             cluster.become_own_machine()
-            settings = from_dict(filled(request.settings, None, cluster.node_id, self._config.node_name, former_id))
+            settings = from_dict(
+                complete_settings(request.settings, None, cluster.node_id, self._config.node_name, former_id)
+            )
             if [node.node_id for node in settings.nodes] != [cluster.node_id]:
                 raise ChecksFailed(
                     [
@@ -61,7 +63,7 @@ class CreateHandler:
             report = self._preflight.run(settings, None)
             if report.blocking:
                 raise ChecksFailed(report.findings)
-            with self._replication.ready_alone() if self._replication else nullcontext():
+            with self._replication.preparing_new_cluster() if self._replication else nullcontext():
                 key = new_key()
                 self._store.forget_cluster()
                 revision = revisions.draft(None, settings, cluster.node_id, self._config.node_name, wall_time(), key)

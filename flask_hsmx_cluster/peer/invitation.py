@@ -27,11 +27,11 @@ from ..preflight import ports as preflight_ports
 from ..preflight.checks import EchoWindow
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
-from ..replication.preflight import DatabaseFacts, GatewayData
+from ..replication.preflight import GatewayData, SurveyedDatabase
 from ..sentence import Sentence, with_keys
 from ..settings import revisions
 from ..settings.model import Node, Settings, to_dict
-from ..settings.preflight import Facts, Report
+from ..settings.preflight import GatewayInfo, Report
 from ..settings.revisions import RevisionState
 from ..values import write
 from . import api, inventory, pairing, pairing_api, peer_api
@@ -54,13 +54,13 @@ class _Joiner:
     :param database: None until it has reported a database, or if it shares none.
     """
 
-    facts: Facts
+    facts: GatewayInfo
     ends: Ends
     echo_window: EchoWindow | None = None
-    database: DatabaseFacts | None = None
+    database: SurveyedDatabase | None = None
 
 
-class Creator(Manager):
+class InvitationManager(Manager):
     """Shows pairing codes, and answers the gateway that joins with one.
 
     :param replication: None if the database is never shared.
@@ -237,7 +237,9 @@ class Creator(Manager):
 
     def _survey_own_database(self, settings: Settings) -> GatewayData:
         database = self._replication.survey(settings) if self._replication else None
-        return GatewayData(self._config.node_name, replication_preflight.identified(database, self._cluster.node_id))
+        return GatewayData(
+            self._config.node_name, replication_preflight.with_node_identity(database, self._cluster.node_id)
+        )
 
     @handles(pairing_api.StartEcho)
     def start_echo(self, request: pairing_api.StartEcho) -> None:

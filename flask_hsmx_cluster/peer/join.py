@@ -28,12 +28,12 @@ from ..preflight.checks import EchoWindow
 from ..preflight.cloned_image import check_image
 from ..replication import preflight as replication_preflight
 from ..replication.manager import ReplicationManager
-from ..replication.preflight import DatabaseFacts, GatewayData
+from ..replication.preflight import GatewayData, SurveyedDatabase
 from ..sentence import Sentence
 from ..settings import revisions, rules
 from ..settings.credentials import without_passwords
 from ..settings.model import Node, Settings, from_dict, to_dict
-from ..settings.preflight import Facts, Report
+from ..settings.preflight import GatewayInfo, Report
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from . import api, inventory, pairing, pairing_api, peer_api
 from .http_client import PeerRoute, Post, parse_address
@@ -165,7 +165,7 @@ class JoinManager(Manager):
                 self._store.record("preflight", "warning", finding.text, [finding.remedy])
         warnings = [*report.findings, *self._path_mtu.findings()]
         if self._replication is not None:
-            warnings += self._replication.first_steps()
+            warnings += self._replication.await_replication_start()
         return {
             "settings": without_passwords(to_dict(settings)),
             "peer": inviter.name,
@@ -190,7 +190,7 @@ class JoinManager(Manager):
                 "findings": [finding.as_dict() for finding in inventory.check_direction(own, peer, inviter.name)],
             }
 
-    def _describe_self(self) -> Facts:
+    def _describe_self(self) -> GatewayInfo:
         return describe_self(self._cluster, self._heartbeat, self._config)
 
     def _connect(self, address: str, code: str, ends: Ends) -> _Conversation:
@@ -233,7 +233,7 @@ class JoinManager(Manager):
         except (PeerUnavailable, RequestRefused) as error:
             return f"not yet: {error.message}"
 
-    def _check_ends(self, own: Facts, ends: Ends) -> None:
+    def _check_ends(self, own: GatewayInfo, ends: Ends) -> None:
         """Check what can be checked without the peer."""
         state_dir = self._config.state_dir
         addresses = [str(end.address.ip) for end in ends.values()]
@@ -255,7 +255,7 @@ class JoinManager(Manager):
             raise ChecksFailed(findings)
 
     def _run_preflight(
-        self, conversation: _Conversation, own: Facts, inviter: Facts, settings: Settings, is_member: bool
+        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
     ) -> Report:
         report = Report()
         probe = self._heartbeat.probe_address
@@ -284,11 +284,11 @@ class JoinManager(Manager):
         return report
 
     def _check_database(
-        self, conversation: _Conversation, own: Facts, inviter: Facts, settings: Settings
+        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
     ) -> Iterator[Finding]:
         """Exchange database facts with the peer, and yield the obstacles to replication."""
         survey = self._replication.survey(settings) if self._replication else None
-        own_database = replication_preflight.identified(survey, own.node_id)
+        own_database = replication_preflight.with_node_identity(survey, own.node_id)
         peer_database = conversation.send(pairing_api.SurveyDatabase(database=own_database))["database"]
         own_data = GatewayData(own.name, own_database)
         peer_data = GatewayData(inviter.name, peer_database)
@@ -300,7 +300,7 @@ class JoinManager(Manager):
         if names := replication_preflight.tables_that_differ(own_database, peer_database):
             reply = conversation.send(pairing_api.GetLayouts(names=names))
             try:
-                peer_layouts = replication_preflight.layouts_from(reply["layouts"])
+                peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
             except ValueError:
                 raise InvalidReply() from None
             yield from replication_preflight.check_layouts(
@@ -400,7 +400,7 @@ class JoinManager(Manager):
         )
 
 
-def _introduce(conversation: _Conversation, own: Facts, ends: Ends) -> tuple[Facts, Settings, bool]:
+def _introduce(conversation: _Conversation, own: GatewayInfo, ends: Ends) -> tuple[GatewayInfo, Settings, bool]:
     """Return the inviter's facts, its settings with this gateway in them, and whether this one is a member already."""
     reply = conversation.send(pairing_api.Introduce(facts=own, ends=ends))
     settings = with_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
@@ -415,7 +415,7 @@ def _fetch_inventory(conversation: _Conversation) -> Inventory:
     return Inventory(database_bytes=_size_of(database))
 
 
-def _size_of(database: DatabaseFacts | None) -> int | None:
+def _size_of(database: SurveyedDatabase | None) -> int | None:
     """Return the size of the shared tables; None if they could not be inspected."""
     return database.shared_bytes if database and database.tables else None
 

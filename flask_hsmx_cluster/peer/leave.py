@@ -19,7 +19,7 @@ from ..sentence import Sentence
 from ..settings import revisions
 from ..settings.revisions import RevisionState
 from . import api, peer_api
-from .invitation import Creator
+from .invitation import InvitationManager
 from .nodes import without_node
 from .rpc import PeerRPC, Recipient
 
@@ -43,7 +43,7 @@ class LeaveHandler:
         heartbeat: HeartbeatService,
         config: AgentConfig,
         rpc: PeerRPC,
-        invitations: Creator,
+        invitations: InvitationManager,
         managers: Sequence[Manager],
         hand_over: Callable[[], object],
     ) -> None:

@@ -10,14 +10,14 @@ from ..files.config import declared_files
 from ..files.preflight import host_key
 from ..heartbeat.interface import HeartbeatService
 from ..preflight.cloned_image import digest
-from ..settings.preflight import MIN_PROTOCOL, Facts
+from ..settings.preflight import MIN_PROTOCOL, GatewayInfo
 from ..version import PROTOCOL, __version__
 
 
-def describe_self(cluster: Cluster, heartbeat: HeartbeatService, config: AgentConfig) -> Facts:
+def describe_self(cluster: Cluster, heartbeat: HeartbeatService, config: AgentConfig) -> GatewayInfo:
     """Return the facts that this gateway sends while pairing."""
     settings = cluster.settings()
-    return Facts(
+    return GatewayInfo(
         node_id=cluster.node_id,
         name=config.node_name,
         firmware=config.firmware_version,

@@ -28,9 +28,9 @@ from ..agent.store.store import PeerInfo
 from ..core.rpc.request import Reply, Request, unchecked_reply
 from ..core.settings.json_form import RevisionJson, SettingsArgument, read_object
 from ..core.settings.keys import Key
-from ..replication.preflight import DatabaseFacts
+from ..replication.preflight import SurveyedDatabase
 from ..replication.table_schema import LayoutJson
-from ..settings.preflight import Facts
+from ..settings.preflight import GatewayInfo
 from ..values import matches, read
 from .inventory import Inventory
 from .nodes import Ends, read_link_ends
@@ -69,13 +69,13 @@ def _read_key(data: object) -> Key:
 
 ClusterKeys = tuple[Annotated[Key, _read_key], ...]
 #: None for a gateway that shares no database.
-Database = Annotated[DatabaseFacts, DatabaseFacts.from_dict] | None
+Database = Annotated[SurveyedDatabase, SurveyedDatabase.from_dict] | None
 
 
 class Introduction(TypedDict):
     """``member`` is true if the settings name the joiner already, because it has lost a reply."""
 
-    facts: Facts
+    facts: GatewayInfo
     settings: SettingsArgument
     member: bool
 
@@ -83,7 +83,7 @@ class Introduction(TypedDict):
 class Introduce(PairingRequest[Introduction], name="introduce"):
     """Begin a conversation. ``ends`` are the joiner's ends of the links."""
 
-    facts: Facts
+    facts: GatewayInfo
     ends: Annotated[Ends, read_link_ends]
 
 

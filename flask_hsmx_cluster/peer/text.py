@@ -158,9 +158,3 @@ def plan_replace(status: Status) -> list[str]:
             "copied from this gateway."
         ),
     ]
-
-
-# Former names.
-amounts = compare_inventories
-consequence = describe_join_consequence
-Amount = InventoryRow

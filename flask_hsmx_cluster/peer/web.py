@@ -18,7 +18,7 @@ from ..web import forms, handover
 from ..web import page as web_page
 from ..web.access import needs
 from ..web.form_fields import Ports
-from ..web.page import Answer, demand, http_status, page, send, show_message
+from ..web.page import PageResponse, http_status, page, require_valid_form, send, show_message
 from ..web.port_suggestion import proposed_port
 from . import text
 from .api import (
@@ -53,7 +53,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 @needs("administer")
-def create_page() -> Answer:
+def create_page() -> PageResponse:
     """Ask for the settings of a new cluster."""
     if _is_formed():
         return redirect(url_for(".index"))
@@ -64,7 +64,7 @@ def create_page() -> Answer:
 
 
 @needs("administer")
-def create() -> Answer:
+def create() -> PageResponse:
     """Create a cluster, and show the code for the other gateway."""
     current = send(GetSettings())
     if current["formed"]:
@@ -99,13 +99,13 @@ def _create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: obj
 
 
 @needs("administer")
-def pairing_code() -> Answer:
+def pairing_code() -> PageResponse:
     """Show a new code for the other gateway."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     return _pairing_page(send(CreatePairingCode()))
 
 
-def _pairing_page(pairing: PairingCode | ReplaceResult) -> Answer:
+def _pairing_page(pairing: PairingCode | ReplaceResult) -> PageResponse:
     """Show a pairing code. It is in this response only: in no cookie, address or log."""
     response = make_response(
         page("pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_own_address())
@@ -124,7 +124,7 @@ def _own_address() -> str:
 
 
 @needs("administer")
-def join_page() -> Answer:
+def join_page() -> PageResponse:
     """Ask for the other gateway's address and code."""
     if _is_formed():
         return redirect(url_for(".index"))
@@ -132,7 +132,7 @@ def join_page() -> Answer:
 
 
 @needs("administer")
-def join() -> Answer:
+def join() -> PageResponse:
     """Join the other gateway's cluster. The form's button first shows which data that replaces, if any is shared."""
     ports = web_page.ports()
     form = JoinForm()
@@ -163,7 +163,7 @@ def join() -> Answer:
     return redirect(url_for(".index"), 303)
 
 
-def _confirmation_page(form: JoinForm, preview: JoinPreview) -> Answer:
+def _confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
     """Show both gateways' data. The page holds the pairing code, so it is not cached."""
     ends = (field for kind in form.ends() for field in form[kind].form)
     response = make_response(
@@ -186,16 +186,16 @@ def _join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -
 
 
 @needs("administer")
-def leave_page() -> Answer:
+def leave_page() -> PageResponse:
     """Say what leaving will do."""
     return page("leave", status=send(GetStatus()))
 
 
 @needs("administer")
-def leave() -> Answer:
+def leave() -> PageResponse:
     """Leave the cluster."""
     form = forms.LeaveForm()
-    demand(form)
+    require_valid_form(form)
     before = send(GetStatus())
     return handover.perform(
         lambda: describe_departure(before, send(LeaveCluster(force=form.force.data))["peer_informed"]), of_gateway=True
@@ -203,13 +203,13 @@ def leave() -> Answer:
 
 
 @needs("administer")
-def replace_page() -> Answer:
+def replace_page() -> PageResponse:
     """Say what replacing the other gateway will do."""
     return page("replace", form=forms.ReplaceForm(formdata=None), status=send(GetStatus()))
 
 
 @needs("administer")
-def replace() -> Answer:
+def replace() -> PageResponse:
     """Forget the other gateway, and show a code for the one that takes its place."""
     form = forms.ReplaceForm()
     if not form.validate_on_submit():

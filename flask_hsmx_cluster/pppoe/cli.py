@@ -14,11 +14,11 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
+from ..core.settings import pppoe as config
 from ..core.settings.json_form import ConnectionJson, SettingsJson
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
 from ..values import Json, read
-from . import config
 from .api import STATUS, ConnectionStatus, SetConnection
 from .web import CONNECTIONS, unknown_state
 

@@ -19,9 +19,9 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..core.settings.pppoe import Connection
 from ..errors import ConfigError, cause_of
 from ..sentence import Sentence, printable_only
+from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"

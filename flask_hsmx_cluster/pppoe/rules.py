@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from ..core.settings.pppoe import KEY, LONGEST, MTU, Connection
+from ..core.settings.pppoe import KEY, MAX_TEXT_LENGTH, MTU, Connection
 from ..errors import Finding
 from ..sentence import Sentence
 from ..settings.addressing import PORT_NAME
@@ -75,14 +75,14 @@ def _check_connection(where: str, connection: Connection) -> Iterator[Finding]:
         )
     for key, label in _LABELS.items():
         value = getattr(connection, key)
-        if len(value.encode()) > LONGEST or not value.isprintable():
+        if len(value.encode()) > MAX_TEXT_LENGTH or not value.isprintable():
             yield Finding(
                 "words",
                 Sentence(
                     "%(field)s of %(name)s: longer than %(limit)s bytes, or contains unprintable characters.",
                     field=label,
                     name=connection.name,
-                    limit=LONGEST,
+                    limit=MAX_TEXT_LENGTH,
                 ),
                 Sentence("Correct it."),
                 f"{where}.{key}",

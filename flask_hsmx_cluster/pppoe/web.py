@@ -24,7 +24,7 @@ from ..web.access import needs
 from ..web.entries import EntryForm, EntryPage
 from ..web.form_fields import clean, parsed_by, trimmed
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, demand, ports, send, show_message
+from ..web.page import PageResponse, ports, require_valid_form, send, show_message
 from .api import STATUS, SetConnection
 
 CONNECTIONS = NamedEntries[ConnectionJson](
@@ -35,14 +35,14 @@ CONNECTIONS = NamedEntries[ConnectionJson](
     missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
     taken=lambda name: _("A connection named %(name)s already exists.", name=name),
 )
-_trim_text = trimmed(config.LONGEST + 1)
+_trim_text = trimmed(config.MAX_TEXT_LENGTH + 1)
 
 
 @parsed_by
 def _require_printable(text: str) -> None:
     """Check a text for pppd. The message does not repeat it: it may be a password."""
-    if len(text.encode()) > config.LONGEST or not text.isprintable():
-        raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.LONGEST))
+    if len(text.encode()) > config.MAX_TEXT_LENGTH or not text.isprintable():
+        raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.MAX_TEXT_LENGTH))
 
 
 class PPPoEForm(EntryForm):
@@ -89,7 +89,7 @@ class PPPoEPage(EntryPage[PPPoEForm]):
     def apply_form(self, form: PPPoEForm) -> SettingsJson:
         return CONNECTIONS.saved(self.settings, form.row(), new=not form.entry)
 
-    def remove(self, name: str) -> Answer:
+    def remove(self, name: str) -> PageResponse:
         return self.save_removal(lambda: CONNECTIONS.removed(self.settings, name))
 
     def check(self, form: PPPoEForm, wanted: SettingsJson) -> list[Finding]:
@@ -112,9 +112,9 @@ def register(blueprint: Blueprint) -> None:
 
 
 @needs("administer")
-def command_pppoe(name: str, wish: str) -> Answer:
+def command_pppoe(name: str, wish: str) -> PageResponse:
     """Connect or disconnect."""
-    demand(RevisionForm())
+    require_valid_form(RevisionForm())
     send(SetConnection(name=name, connect=wish == "connect"))
     if wish == "connect":
         show_message(_("%(name)s is being dialled.", name=name), "info")

@@ -1,6 +1,6 @@
 """The preflight checks of one gateway and of the pair. docs/troubleshooting.md lists them.
 
-Pure functions evaluate the gathered :class:`Facts`. Each network probe (a virtual IP's owner, heartbeats in each
+Pure functions evaluate the gathered :class:`GatewayInfo`. Each network probe (a virtual IP's owner, heartbeats in each
 direction, the web ports) has its own function. A gateway checks itself and its view of the peer.
 """
 
@@ -21,13 +21,7 @@ from ..peer.http_client import PeerRoute, reachable
 from ..sentence import Sentence
 from ..settings import rules
 from ..settings.model import Settings
-from ..settings.peer_ports import MAX_ADDRESSES as MAX_ADDRESSES
-from ..settings.peer_ports import MAX_PORTS as MAX_PORTS
-from ..settings.peer_ports import ports_from as ports_from
-from ..settings.preflight import CHECKS as CHECKS
-from ..settings.preflight import MIN_PROTOCOL as MIN_PROTOCOL
-from ..settings.preflight import Facts as Facts
-from ..settings.preflight import Report as Report
+from ..settings.preflight import GatewayInfo
 from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
 
 MAX_CLOCK_DIFFERENCE_S = 5.0
@@ -89,7 +83,7 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[PortJson], j
 # -- the pair -------------------------------------------------------------------------------------------------
 
 
-def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
+def check_membership(own_in_cluster: bool, peer: GatewayInfo) -> Iterator[Finding]:
     """Check that neither gateway is in a cluster already."""
     if own_in_cluster:
         yield Finding(
@@ -105,7 +99,7 @@ def check_membership(own_in_cluster: bool, peer: Facts) -> Iterator[Finding]:
         )
 
 
-def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
+def check_versions(own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
     """Check that both gateways have a protocol in common, and the same firmware and heartbeat port."""
     common = min(own.protocol, peer.protocol)
     if common < max(own.protocol_least, peer.protocol_least):
@@ -148,7 +142,7 @@ def check_versions(own: Facts, peer: Facts) -> Iterator[Finding]:
         )
 
 
-def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
+def check_clock(own_wall_s: float, peer: GatewayInfo) -> Iterator[Finding]:
     """Check that the wall clocks agree. No decision depends on them, but people compare the event logs."""
     difference_s = peer.wall_s - own_wall_s
     if abs(difference_s) > MAX_CLOCK_DIFFERENCE_S:
@@ -164,13 +158,13 @@ def check_clock(own_wall_s: float, peer: Facts) -> Iterator[Finding]:
         )
 
 
-def check_settings(settings: Settings, own: Facts, peer: Facts) -> list[Finding]:
+def check_settings(settings: Settings, own: GatewayInfo, peer: GatewayInfo) -> list[Finding]:
     """Validate the settings for both gateways. :func:`check_port_names` reports a missing port of a virtual IP."""
     findings = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
     return [item for item in findings if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
 
 
-def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Finding]:
+def check_port_names(settings: Settings, own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
     """Check that the port of each virtual IP exists on both gateways."""
     for at, vip in enumerate(settings.virtual_ips):
         for gateway in (own, peer):
@@ -192,7 +186,7 @@ def check_port_names(settings: Settings, own: Facts, peer: Facts) -> Iterator[Fi
                 )
 
 
-def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iterator[Finding]:
+def check_same_network(settings: Settings, creator: GatewayInfo, probe: Probe) -> Iterator[Finding]:
     """Check that the cluster's creator, and no other machine, answers for each virtual IP."""
     macs = {port["name"]: port["mac"] for port in creator.ports}
     for at, vip in enumerate(settings.virtual_ips):
@@ -228,7 +222,7 @@ def check_same_network(settings: Settings, creator: Facts, probe: Probe) -> Iter
             )
 
 
-def check_http(routes: Mapping[str, PeerRoute], peer: Facts | PeerInfo) -> Iterator[Finding]:
+def check_http(routes: Mapping[str, PeerRoute], peer: GatewayInfo | PeerInfo) -> Iterator[Finding]:
     """Check that the peer's web app can be reached over each link."""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
@@ -257,7 +251,7 @@ def check_heartbeats(
     routes: Mapping[str, PeerRoute],
     port: int,
     own_name: str,
-    peer: Facts,
+    peer: GatewayInfo,
     heard: Sequence[str],
     peer_heard: Sequence[str],
 ) -> Iterator[Finding]:

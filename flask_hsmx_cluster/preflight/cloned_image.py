@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ..errors import Finding
 from ..sentence import Sentence
-from ..settings.preflight import Facts
+from ..settings.preflight import GatewayInfo
 
 
 def digest(secret: str) -> str:
@@ -19,7 +19,7 @@ def digest(secret: str) -> str:
     return hashlib.sha256(f"hsmx_cluster {secret}".encode()).hexdigest()[:32] if secret else ""
 
 
-def check_image(own: Facts, peer: Facts) -> Iterator[Finding]:
+def check_image(own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
     """Yield a warning for each identifier that should differ but does not.
 
     :param own: of the gateway that joins: it is the one to be changed.

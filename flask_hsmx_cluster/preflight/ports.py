@@ -13,7 +13,7 @@ from ..firewall.peer_api import PortResult
 from ..firewall.rules import Service, Use, goes_over, services
 from ..peer.http_client import REFUSED, PeerRoute, reachable
 from ..sentence import Sentence
-from .checks import Facts
+from ..settings.preflight import GatewayInfo
 
 
 def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
@@ -85,7 +85,9 @@ def check_probe_results(
         )
 
 
-def check_files(routes: Mapping[str, PeerRoute], own: Facts, peer: Facts, config: AgentConfig) -> Iterator[Finding]:
+def check_files(
+    routes: Mapping[str, PeerRoute], own: GatewayInfo, peer: GatewayInfo, config: AgentConfig
+) -> Iterator[Finding]:
     """Probe the ports for file transfer while forming. The other ports have their own checks.
 
     :param config: this gateway's; both have the same ports for files.

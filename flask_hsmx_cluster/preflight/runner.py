@@ -18,7 +18,7 @@ from ..settings.api import PreflightReport, RunPreflight
 from ..settings.model import Settings, from_dict
 from ..settings.preflight import Report
 from ..settings.revisions import RevisionState
-from ..settings.sync import filled
+from ..settings.sync import complete_settings
 from . import address_conflicts, checks
 
 
@@ -49,7 +49,9 @@ class LocalPreflight:
     def run_preflight(self, request: RunPreflight) -> PreflightReport:
         settings = self._cluster.settings()
         if request.settings is not None:
-            settings = from_dict(filled(request.settings, settings, self._cluster.node_id, self._config.node_name))
+            settings = from_dict(
+                complete_settings(request.settings, settings, self._cluster.node_id, self._config.node_name)
+            )
         return self.run(settings, self._cluster.revision_state()).as_dict()
 
     def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:

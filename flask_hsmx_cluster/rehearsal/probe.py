@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from ..errors import NetworkError, cause_of
-from ..heartbeat.topology import shared_of, virtual_mac_of
+from ..heartbeat.topology import planned_addresses, virtual_mac_of
 from ..linux.bpf import attach_filter
 from ..linux.clock import boot_time_s
 from ..linux.ping import EchoRequest, packets
@@ -64,7 +64,7 @@ def find_targets(
 
     :param unpinged: addresses that do not answer pings.
     """
-    shared = shared_of(settings)
+    shared = planned_addresses(settings)
     by_name = {port.name: port for port in ports}
     targets = []
     shared_ips = {planned.address.ip for planned in shared}

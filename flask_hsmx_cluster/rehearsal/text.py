@@ -195,21 +195,3 @@ def describe_window(window: WindowStatus) -> str:
 
 def describe_undelivered() -> str:
     return _("The other gateway does not have this change yet. It gets it automatically.")
-
-
-# Former names.
-result = describe_result
-headline = describe_headline
-who = describe_initiator
-outage = describe_outage
-longest_outage = describe_longest_outage
-services = describe_services
-service = describe_service
-service_kind = describe_service_kind
-data = describe_comparison
-figures = list_results
-step_titles = list_step_titles
-steps = describe_steps
-day_name = format_weekday
-window = describe_window
-undelivered = describe_undelivered

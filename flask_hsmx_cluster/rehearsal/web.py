@@ -17,7 +17,7 @@ from ..web import forms
 from ..web.access import needs
 from ..web.form_fields import ChoiceField, clean
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, demand, may_administer, page, send, show_message
+from ..web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from . import text
 from .api import (
     AllowWindow,
@@ -92,19 +92,19 @@ def register(blueprint: Blueprint) -> None:
 
 
 @needs("view")
-def rehearsal() -> Answer:
+def rehearsal() -> PageResponse:
     """Show whether a rehearsal can begin, the weekly window, and the sheets."""
     return page("rehearsal", overview=send(GetRehearsals()), say=_TEMPLATE_TEXT)
 
 
 @needs("view")
-def rehearsal_sheet(sheet_id: str) -> Answer:
+def rehearsal_sheet(sheet_id: str) -> PageResponse:
     """Show a sheet, or the progress of its rehearsal."""
     return page("rehearsal_sheet", **_sheet_context(sheet_id))
 
 
 @needs("view")
-def rehearsal_live(sheet_id: str) -> Answer:
+def rehearsal_live(sheet_id: str) -> PageResponse:
     """Return the part of the sheet that refreshes automatically."""
     return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_sheet_context(sheet_id))
 
@@ -116,9 +116,9 @@ def _sheet_context(sheet_id: str) -> dict[str, object]:
 
 
 @needs("administer")
-def rehearsal_begin() -> Answer:
+def rehearsal_begin() -> PageResponse:
     """Begin a rehearsal. The agent answers before the virtual IP moves."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     try:
         sheet = send(BeginRehearsal(fail_back="fail_back" in request.form))
     except ChecksFailed as error:
@@ -128,28 +128,28 @@ def rehearsal_begin() -> Answer:
 
 
 @needs("administer")
-def rehearsal_stop() -> Answer:
+def rehearsal_stop() -> PageResponse:
     """Stop the rehearsal that is under way."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     return redirect(url_for(".rehearsal_sheet", sheet_id=send(StopRehearsal())["id"]), 303)
 
 
 @needs("administer")
-def rehearsal_dismiss() -> Answer:
+def rehearsal_dismiss() -> PageResponse:
     """End the alarm of a failed rehearsal."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     return _confirm(send(DismissFailure()), _("The alarm is dismissed. The sheet is kept."))
 
 
 @needs("administer")
-def rehearsal_window() -> Answer:
+def rehearsal_window() -> PageResponse:
     """Show the form of the weekly window."""
     window = send(GetRehearsals())["window"]
     return _window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
 
 @needs("administer")
-def rehearsal_allow() -> Answer:
+def rehearsal_allow() -> PageResponse:
     """Allow a rehearsal each week."""
     form = WindowForm()
     if not form.validate_on_submit():
@@ -164,13 +164,13 @@ def _window_page(form: WindowForm) -> str:
 
 
 @needs("administer")
-def rehearsal_disallow() -> Answer:
+def rehearsal_disallow() -> PageResponse:
     """Withdraw the weekly window."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     return _confirm(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
 
 
-def _confirm(reply: WindowChange | Dismissal, message: str) -> Answer:
+def _confirm(reply: WindowChange | Dismissal, message: str) -> PageResponse:
     show_message(message)
     if not reply["delivered"]:
         show_message(text.describe_undelivered(), "warn")

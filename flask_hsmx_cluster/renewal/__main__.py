@@ -18,9 +18,9 @@ from .certificate import CertificateJson
 from .probe import read_certificate
 
 #: Address space limit against oversized replies, bytes.
-MEMORY = 512 * 1024 * 1024
+MAX_MEMORY_BYTES = 512 * 1024 * 1024
 #: Total timeout.
-ALL_S = 5
+TOTAL_TIMEOUT_S = 5
 
 
 class ProbeRequest(TypedDict):
@@ -45,8 +45,8 @@ def answer(request: ProbeRequest) -> ProbeReply:
 
 def main() -> None:
     logs.set_up()
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
-    signal.alarm(ALL_S)
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
+    signal.alarm(TOTAL_TIMEOUT_S)
     print(json.dumps(with_keys(answer(json.load(sys.stdin)))))
 
 

@@ -13,7 +13,7 @@ from ..core.cli.base import (
     subcommand,
 )
 from . import api, text
-from .guide import Kind
+from .steps import Kind
 
 
 @group("renewal", Section.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")

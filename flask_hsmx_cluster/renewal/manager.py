@@ -37,8 +37,6 @@ from .status import build_status
 from .steps import Baseline, GatewayReport, Kind, Renewal
 from .store import RenewalStore
 
-status = build_status  # the former name
-
 TITLES: dict[Kind, str] = {
     "certificate": Sentence("Certificate renewal"),
     "firmware": Sentence("Firmware upgrade"),

@@ -18,7 +18,7 @@ from ..sentence import Sentence, printable_only
 from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
 
 #: Timeout of each socket operation.
-STEP_S = 3.0
+SOCKET_TIMEOUT_S = 3.0
 #: OpenSSL's option for servers without RFC 5746; :mod:`ssl` names it from Python 3.12 on.
 _LEGACY_SERVER_CONNECT = 0x4
 
@@ -27,14 +27,14 @@ _LEGACY_SERVER_CONNECT = 0x4
 _UNREADABLE = (ValueError, TypeError, x509.DuplicateExtension, x509.InvalidVersion, x509.UnsupportedGeneralNameType)
 
 
-class NotSeen(ClusterError):
+class CertificateUnavailable(ClusterError):
     """No certificate could be read."""
 
     code = "not_seen"
 
 
 def read_certificate(host: str, port: int) -> Certificate:
-    """Return the server's certificate, or raise :class:`NotSeen`."""
+    """Return the server's certificate, or raise :class:`CertificateUnavailable`."""
     where = Sentence("%(host)s port %(port)s", host=host, port=port)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -45,25 +45,29 @@ def read_certificate(host: str, port: int) -> Certificate:
     context.options |= _LEGACY_SERVER_CONNECT
     try:
         with (
-            socket.create_connection((host, port), STEP_S) as connection,
+            socket.create_connection((host, port), SOCKET_TIMEOUT_S) as connection,
             context.wrap_socket(connection) as encrypted,
         ):
             content = encrypted.getpeercert(binary_form=True)
     except ConnectionRefusedError:
-        raise NotSeen(Sentence("%(where)s refuses the connection", where=where)) from None
+        raise CertificateUnavailable(Sentence("%(where)s refuses the connection", where=where)) from None
     except TimeoutError:
-        raise NotSeen(Sentence("%(where)s does not answer in time", where=where)) from None
+        raise CertificateUnavailable(Sentence("%(where)s does not answer in time", where=where)) from None
     except ssl.SSLError as error:
-        raise NotSeen(Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))) from None
+        raise CertificateUnavailable(
+            Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))
+        ) from None
     except OSError as error:
-        raise NotSeen(Sentence("%(where)s is not reachable: %(why)s", where=where, why=cause_of(error))) from None
+        raise CertificateUnavailable(
+            Sentence("%(where)s is not reachable: %(why)s", where=where, why=cause_of(error))
+        ) from None
     if not content:
-        raise NotSeen(Sentence("%(where)s sends no certificate", where=where))
+        raise CertificateUnavailable(Sentence("%(where)s sends no certificate", where=where))
     return parse(content)
 
 
 def parse(content: bytes) -> Certificate:
-    """Parse a DER certificate, or raise :class:`NotSeen`."""
+    """Parse a DER certificate, or raise :class:`CertificateUnavailable`."""
     try:
         certificate = x509.load_der_x509_certificate(content)
         return Certificate(
@@ -74,7 +78,7 @@ def parse(content: bytes) -> Certificate:
             int(certificate.not_valid_after_utc.timestamp()),
         )
     except _UNREADABLE:
-        raise NotSeen(Sentence("the certificate cannot be read")) from None
+        raise CertificateUnavailable(Sentence("the certificate cannot be read")) from None
 
 
 def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:

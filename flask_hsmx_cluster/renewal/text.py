@@ -10,7 +10,7 @@ from ..core.health.text import SIGNS, Kind, describe_role
 from ..translate import format_time, ngettext
 from ..translate import gettext as _
 from .api import CertificateStatus, GatewayStatus, RenewalStatus, StepStatus
-from .guide import Kind as RenewalKind
+from .steps import Kind as RenewalKind
 
 #: A symbol for each step state, so that colour is never the only cue.
 STEP_SIGNS = {"done": "✓", "now": "▶", "next": "○"}
@@ -286,16 +286,3 @@ def summarize(renewal: RenewalStatus) -> str:
         return ""
     now = next((step.title for step in describe_steps(renewal) if step.state == "now"), describe_progress(renewal)[1])
     return f"{describe_kind(renewal['kind'])}: {now}"
-
-
-# Former names.
-StepWords = StepText
-title = describe_kind
-purpose = explain_kind
-headline = describe_progress
-begun = describe_start
-steps = describe_steps
-lines = compare_gateways
-grouped = format_fingerprint
-protocols = describe_protocols
-summary = summarize

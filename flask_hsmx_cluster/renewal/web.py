@@ -15,7 +15,7 @@ from ..translate import gettext as _
 from ..web import forms, handover
 from ..web.access import needs
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import Answer, demand, may_administer, page, send, show_message
+from ..web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from . import text
 from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
 
@@ -54,13 +54,13 @@ def _status_context(status: Status) -> dict[str, object]:
 
 
 @needs("view")
-def renewal() -> Answer:
+def renewal() -> PageResponse:
     """Show certificates, versions and the guide."""
     return page("renewal", **_template_context())
 
 
 @needs("view")
-def renewal_live() -> Answer:
+def renewal_live() -> PageResponse:
     """Return the part of the page that refreshes automatically."""
     return render_template("hsmx_cluster/_renewal.html", **_template_context())
 
@@ -71,39 +71,39 @@ def _template_context() -> dict[str, object]:
 
 
 @needs("administer")
-def renewal_look() -> Answer:
+def renewal_look() -> PageResponse:
     """Make both gateways probe their certificates now."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(ReadCertificates())
     show_message(_("Both certificates have been checked."), "info")
     return redirect(url_for(".renewal"), 303)
 
 
 @needs("administer")
-def renewal_begin() -> Answer:
+def renewal_begin() -> PageResponse:
     """Begin a renewal."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(BeginRenewal.from_json({"kind": request.form.get("kind", "")}))
     return redirect(url_for(".renewal"), 303)
 
 
 @needs("administer")
-def renewal_end() -> Answer:
+def renewal_end() -> PageResponse:
     """End the renewal that is under way."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(EndRenewal())
     show_message(_("The renewal has ended. Nothing else was changed."))
     return redirect(url_for(".renewal"), 303)
 
 
 @needs("administer")
-def renewal_failover_page() -> Answer:
+def renewal_failover_page() -> PageResponse:
     """Show what the failover will do."""
     return page("renewal_failover", status=send(GetStatus()))
 
 
 @needs("administer")
-def renewal_failover() -> Answer:
+def renewal_failover() -> PageResponse:
     """Fail over, and go on with the guide."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     return handover.perform(lambda: describe_failover(send(FailOver())), ".renewal")

@@ -15,7 +15,7 @@ def register(agent: Agent) -> None:
         agent.add(NoReplication())
         return
     manager = ReplicationManager(
-        agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.heartbeat.listen_to_children
+        agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.heartbeat.listen_to_workers
     )
     agent.add(manager)
     agent.add(ServerProofs(agent.cluster, manager, agent.config.synchronous))

@@ -153,7 +153,7 @@ class SchemaMismatch(ClusterError):
 
 
 @dataclass(frozen=True)
-class Wanted:
+class TableSpec:
     """A table to describe, and its shared part.
 
     :param columns: the replicated columns; None for all.
@@ -224,7 +224,7 @@ class SharedTable(Relation):
 
     partitions: tuple[Relation, ...]
     every: Mapping[str, Column]
-    wanted: Wanted
+    wanted: TableSpec
 
     @property
     def relations(self) -> tuple[Relation, ...]:
@@ -301,7 +301,7 @@ class SharedTable(Relation):
         )
 
 
-def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, SharedTable]:
+def describe(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, SharedTable]:
     """Return tables by their names. Those that do not exist are left out."""
     indexes: dict[int, list[Index]] = defaultdict(list)
     checks: dict[int, dict[str, bool]] = defaultdict(dict)
@@ -327,13 +327,15 @@ def describe(connection: Connection, wanted: Sequence[Wanted]) -> dict[Name, Sha
     }
 
 
-def published_tables(connection: Connection, publications: Iterable[str], scope: Scope | None = None) -> list[Wanted]:
+def published_tables(
+    connection: Connection, publications: Iterable[str], scope: Scope | None = None
+) -> list[TableSpec]:
     """Return what a database publishes, the cluster's own tables included."""
     with connection.transaction():
         _qualify_names(connection)
         rows = connection.execute(_PUBLISHED, (list(publications),)).fetchall()
     return [
-        Wanted(schema, name, tuple(columns or ()), where, scope.find(schema, name) if scope else None)
+        TableSpec(schema, name, tuple(columns or ()), where, scope.find(schema, name) if scope else None)
         for schema, name, columns, where in rows
     ]
 

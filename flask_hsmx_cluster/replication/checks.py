@@ -207,10 +207,10 @@ def _check_pending_copies(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.subscribed_tables(connection, subscription).items():
             if not copied:
-                yield being_copied(name)
+                yield pending_copy_finding(name)
 
 
-def being_copied(name: Name) -> Finding:
+def pending_copy_finding(name: Name) -> Finding:
     return Finding(
         "table_copying",
         Sentence(

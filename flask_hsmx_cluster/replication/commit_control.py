@@ -209,7 +209,7 @@ class CommitControl:
         request.set_at = boot_time_s()
         try:
             with failures(_FAILED):
-                commit_mode.set_name(connection, request.name)
+                commit_mode.set_standby_name(connection, request.name)
         except DatabaseFailure as error:
             self._refusals.failed(error.message)
         else:

@@ -88,7 +88,7 @@ def configured_standby_name(connection: Connection) -> str:
     return read_standby_names(connection)[0]
 
 
-def set_name(connection: Connection, standby: str) -> None:
+def set_standby_name(connection: Connection, standby: str) -> None:
     """Set the synchronous name; "" releases every commit that waits.
 
     It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.

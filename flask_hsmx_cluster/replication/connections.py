@@ -121,7 +121,7 @@ sync -- "$(dirname -- "$target")"
 """
 
 
-def with_table(reason: str, table: str) -> str:
+def describe_apply_error(reason: str, table: str) -> str:
     """Return PostgreSQL's message as one line that names the table, and quotes none of its values."""
     reason = without_row_values(reason)
     text = reason[:300] + (f" (table {table})" if table not in reason else "")
@@ -161,9 +161,9 @@ def last_apply_error(log: str) -> str:
                 part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
             table = table_in_context(line) or table
-            last_error = with_table(reason, table) if _APPLY_CONTEXT in line else last_error
+            last_error = describe_apply_error(reason, table) if _APPLY_CONTEXT in line else last_error
         elif (ended := _WORKER_EXIT.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
-            last_error = with_table(reason, table)
+            last_error = describe_apply_error(reason, table)
     return last_error
 
 
@@ -224,7 +224,9 @@ def failures(what: str) -> Iterator[None]:
             _format_failure(what, line) if error.sqlstate else _connection_error(what, line), remedy
         ) from None
     except psycopg.Error as error:
-        line = with_table(_first_line(error), table_in_context(error.diag.context or "") or error.diag.table_name or "")
+        line = describe_apply_error(
+            _first_line(error), table_in_context(error.diag.context or "") or error.diag.table_name or ""
+        )
         raise DatabaseFailure(
             _format_failure(what, line), remedy_for(line) or Sentence("Check the PostgreSQL log.")
         ) from None

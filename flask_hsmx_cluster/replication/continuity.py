@@ -22,7 +22,7 @@ from psycopg import sql
 from psycopg.errors import LockNotAvailable, UndefinedTable
 
 from .. import values
-from ..decision.health import DATABASE_AWAY_S
+from ..decision.health import DATABASE_GRACE_S
 from ..errors import cause_of
 from ..linux import file_io
 from ..linux.clock import boot_time_s
@@ -36,7 +36,7 @@ from .sequences import Sequences
 
 log = logging.getLogger(__name__)
 #: How long an active gateway with a restored database waits for the peer to take over, s.
-TAKEOVER_TIMEOUT_S: Final = DATABASE_AWAY_S + 5
+TAKEOVER_TIMEOUT_S: Final = DATABASE_GRACE_S + 5
 _RESTORING: Final = """SELECT min(pid) FROM pg_stat_activity
 WHERE datname = current_database() AND application_name IN ('pg_restore', 'psql')
     AND (state <> 'idle' OR state_change > now() - interval '2 s')"""
@@ -62,12 +62,12 @@ _SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
 class Census:
     """What is remembered of the database.
 
-    :param populated: the quoted names of the shared tables that had rows.
+    :param tables_with_rows: the quoted names of the shared tables that had rows.
     """
 
     node_id: str
     fingerprint: str
-    populated: tuple[str, ...] = ()
+    tables_with_rows: tuple[str, ...] = ()
 
 
 class Continuity:
@@ -129,7 +129,7 @@ class Continuity:
             if census.fingerprint not in ("", identity.fingerprint(connection)):
                 self._available = False
                 if obstacle := _unfinished_restore(connection, setup):
-                    commit_mode.set_name(connection, "")  # or its commits would wait for the peer for ever
+                    commit_mode.set_standby_name(connection, "")  # or its commits would wait for the peer for ever
                     raise obstacle
                 _adopt(connection, setup, census)
                 self._available = True
@@ -139,8 +139,8 @@ class Continuity:
     def bind(self, connection: Connection, setup: ReplicatorConfig) -> None:
         """Accept only this database from now on. It has the cluster's schema."""
         self._condition = _stored_condition(connection)
-        populated = self._stored.populated if self._stored else ()
-        self._store(setup, Census(setup.node_id, identity.fingerprint(connection), populated))
+        tables_with_rows = self._stored.tables_with_rows if self._stored else ()
+        self._store(setup, Census(setup.node_id, identity.fingerprint(connection), tables_with_rows))
 
     def release(self) -> None:
         """Forget the database, because this gateway leaves its cluster."""
@@ -164,9 +164,9 @@ class Continuity:
         names = [sql.Identifier(table.schema, table.table).as_string(connection) for table in setup.scope.shared()]
         with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
             connection.execute("SET LOCAL lock_timeout = '5ms'")
-            populated = row_counts.populated(connection, names)
+            tables_with_rows = row_counts.tables_with_rows(connection, names)
             if _stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
-                self._store(setup, replace(self._census, populated=populated))
+                self._store(setup, replace(self._census, tables_with_rows=tables_with_rows))
 
     def _store(self, setup: ReplicatorConfig, census: Census) -> None:
         self._census = census
@@ -281,7 +281,7 @@ def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: C
     if schema.node_id(connection) != setup.node_id or _is_copying(connection):
         return Condition.LOST
     owner_rights.install(connection)  # the dump may be an older version's
-    if emptied := set(census.populated) - set(row_counts.populated(connection, census.populated)):
+    if emptied := set(census.tables_with_rows) - set(row_counts.tables_with_rows(connection, census.tables_with_rows)):
         log.error("These shared tables have lost their rows: %s", ", ".join(sorted(emptied)))
         return Condition.LOST
     if (earlier := _stored_condition(connection)) is not Condition.SOUND:

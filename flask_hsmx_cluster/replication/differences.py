@@ -18,7 +18,7 @@ from .. import values
 from ..agent.cluster import Cluster
 from ..alarms import Alarm
 from ..errors import cause_of
-from ..heartbeat.data_freshness import seconds_ago
+from ..heartbeat.data_freshness import boot_time_of
 from ..linux import file_io
 from ..linux.clock import Moment, boot_time_s
 from ..readiness import Proof
@@ -171,7 +171,7 @@ class DifferenceMonitor:
         """Yield a failed proof while a difference is known. A pair that was never compared is ready."""
         findings = self.findings
         if findings.tables and self._cluster.role() == "passive":
-            observed_at = seconds_ago(findings.seen_at, boot_time_s())
+            observed_at = boot_time_of(findings.seen_at, boot_time_s())
             yield Proof(
                 "data_equal", Sentence("Shared rows"), False, _describe(findings), observed_at, DIFFERENCE_MAX_AGE_S
             )

@@ -34,7 +34,7 @@ from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
 from .pair_scope import PairScope
 from .peer_api import PeerDatabaseInfo, PeerForkPoint
-from .preflight import DatabaseFacts
+from .preflight import SurveyedDatabase
 from .process import ReplicatorProcess
 from .scope import Scope
 from .table_schema import Layout
@@ -331,7 +331,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._restored_at = boot_time_s()
 
     @contextmanager
-    def ready_alone(self) -> Iterator[None]:
+    def preparing_new_cluster(self) -> Iterator[None]:
         """Set up a shared database before this gateway becomes active in a cluster that it creates.
 
         :raises ClusterError: the database does not meet the requirements.
@@ -473,7 +473,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._report = self._worker.send(worker_api.GetReport())
         return Sentence("starting replication")
 
-    def first_steps(self) -> list[Finding]:
+    def await_replication_start(self) -> list[Finding]:
         """After joining: wait for the initial copy to start, and return what prevents it."""
         if not self.notice():
             return []
@@ -557,7 +557,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
-    def survey(self, settings: Settings) -> DatabaseFacts | None:
+    def survey(self, settings: Settings) -> SurveyedDatabase | None:
         """Return the database's facts; None if it is not shared. A failure becomes a finding.
 
         :param settings: they give the addresses on which it must listen.
@@ -570,7 +570,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         try:
             with self._without_setup() as (dsn, scope):
                 survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
-            return DatabaseFacts.from_dict(survey)
+            return SurveyedDatabase.from_dict(survey)
         except ClusterError as error:
             return preflight.unreachable_database(error)
 
@@ -596,7 +596,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         with self._without_setup() as (dsn, scope):
             reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
-        return preflight.layouts_from(reply["layouts"])
+        return preflight.parse_layouts(reply["layouts"])
 
     def renew_secrets(self) -> None:
         """Give the database a new certificate and password before joining: a firmware image's are not secret.

@@ -40,7 +40,7 @@ class _ReportedFinding(TypedDict):
 
 
 class _ReportedFacts(TypedDict):
-    """The bounds of the :class:`DatabaseFacts` that the other gateway sends."""
+    """The bounds of the :class:`SurveyedDatabase` that the other gateway sends."""
 
     port: PortNumber
     version: Annotated[int, between(0, 10**7)]
@@ -52,11 +52,11 @@ class _ReportedFacts(TypedDict):
 
 
 @dataclass(frozen=True)
-class DatabaseFacts:
+class SurveyedDatabase:
     """A gateway's report about its database.
 
     :param version: as PostgreSQL counts, for example 150012.
-    :param system: a numeric identifier; see :func:`identified`.
+    :param system: a numeric identifier; see :func:`with_node_identity`.
     :param tables: digests of each shared table's declaration and layout; "" if it is missing.
     :param shared_bytes: size of the shared tables.
     :param free_bytes: free disk space; None if that is not known.
@@ -83,7 +83,7 @@ class DatabaseFacts:
         )
 
     @classmethod
-    def from_dict(cls, data: object) -> DatabaseFacts:
+    def from_dict(cls, data: object) -> SurveyedDatabase:
         """Return facts from their dict form.
 
         :raises ValueError: they are malformed.
@@ -104,7 +104,7 @@ class DatabaseFacts:
         )
 
 
-def identified(database: DatabaseFacts | None, node_id: str) -> DatabaseFacts | None:
+def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> SurveyedDatabase | None:
     """Return facts that name the gateway instead of its server.
 
     Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
@@ -113,14 +113,14 @@ def identified(database: DatabaseFacts | None, node_id: str) -> DatabaseFacts | 
     return None if database is None else replace(database, system=str(int(node_id[:16], 16)))
 
 
-def unreachable_database(error: ClusterError) -> DatabaseFacts:
+def unreachable_database(error: ClusterError) -> SurveyedDatabase:
     """Return the facts of a database that does not answer."""
     finding = Finding(
         "database_silent",
         error.message,
         error.remedy or Sentence("Check that PostgreSQL is running, and check its log."),
     )
-    return DatabaseFacts(5432, 0, "0", {}, 0, None, (finding,))
+    return SurveyedDatabase(5432, 0, "0", {}, 0, None, (finding,))
 
 
 @dataclass(frozen=True)
@@ -131,7 +131,7 @@ class GatewayData:
     """
 
     name: str
-    database: DatabaseFacts | None
+    database: SurveyedDatabase | None
 
 
 def check_own(gateway: GatewayData) -> Iterator[Finding]:
@@ -210,7 +210,7 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
         )
 
 
-def tables_that_differ(own: DatabaseFacts, peer: DatabaseFacts) -> list[str]:
+def tables_that_differ(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
     """Return the tables that both have and that look different, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
     return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
@@ -262,7 +262,7 @@ def listed(names: Sequence[str] | set[str]) -> str:
     return Sentence("%(names)s and %(n)s more", names=first_names, n=more) if more > 0 else first_names
 
 
-def layouts_from(data: object) -> dict[str, Layout]:
+def parse_layouts(data: object) -> dict[str, Layout]:
     """Parse the peer's table layouts, by name.
 
     :raises ValueError: they are malformed.
@@ -272,7 +272,7 @@ def layouts_from(data: object) -> dict[str, Layout]:
     return {layout.name: layout for layout in map(Layout.from_dict, data)}
 
 
-def _check_disk_space(name: str, joiner: DatabaseFacts, creator: DatabaseFacts) -> Iterator[Finding]:
+def _check_disk_space(name: str, joiner: SurveyedDatabase, creator: SurveyedDatabase) -> Iterator[Finding]:
     """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
     needed = 2 * creator.shared_bytes + joiner.shared_bytes + SPARE_BYTES
     if joiner.free_bytes is not None and joiner.free_bytes < needed:
@@ -292,7 +292,7 @@ def _format_megabytes(size: int) -> str:
     return f"{size // 1_000_000} MB"
 
 
-def _declaration_digests(database: DatabaseFacts) -> dict[str, str]:
+def _declaration_digests(database: SurveyedDatabase) -> dict[str, str]:
     return {name: declared for name, (declared, _looks) in database.tables.items()}
 
 

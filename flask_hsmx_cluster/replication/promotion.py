@@ -201,7 +201,7 @@ def demote(connection: Connection, timeout_s: float) -> bool:
     """Do :func:`end_writes`, and then let no commit wait any more."""
     orderly = end_writes(connection, timeout_s)
     with failures(Sentence("The database cannot be made read-only")):
-        commit_mode.set_name(connection, "")
+        commit_mode.set_standby_name(connection, "")
     return orderly
 
 
@@ -218,7 +218,7 @@ def end_writes(connection: Connection, timeout_s: float) -> bool:
         orderly = _wait_for_writers(connection, timeout_s)
         if not orderly and commit_mode.configured_standby_name(connection):
             with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
-                commit_mode.set_name(connection, NOBODY)
+                commit_mode.set_standby_name(connection, NOBODY)
         deadline = time.monotonic() + TERMINATE_TIMEOUT_S
         while not _wait_for_writers(connection, 0):
             connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)

@@ -45,7 +45,8 @@ from .migration.config import MIGRATED
 from .names import SCHEMA, SUBSCRIPTION
 from .pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
 from .promotion import ZERO_LSN, Fork
-from .quarantine.store import Changes, Kept, Slot, Source, Values, build_peek_query, forget_bases, quarantine_writes
+from .quarantine.filter import Values
+from .quarantine.store import Changes, Kept, Slot, Source, build_peek_query, forget_bases, quarantine_writes
 from .row_resync import Replacement
 from .row_sql import Key
 from .scope import Scope
@@ -211,7 +212,7 @@ class _Rejoin:
         back = self._positions_are_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
         # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
-        unwritten = subscriptions.only_followed(self._own)
+        unwritten = subscriptions.was_only_passive(self._own)
         restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
         if self._only_migrated:

@@ -236,7 +236,7 @@ class Replicator:
         self._remove_peer(connection)
         self.commits.suspend()
         with failures(Sentence("The commit mode cannot be set")):
-            commit_mode.set_name(connection, "")  # nobody ends waits from now on
+            commit_mode.set_standby_name(connection, "")  # nobody ends waits from now on
         write_fence.disarm(connection)
         follow.rebuild_indexes(connection, self._open)
         with connection.transaction():

@@ -40,7 +40,7 @@ def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
     }
 
 
-def populated(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
+def tables_with_rows(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
     """Return the quoted names whose table has a row. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
     has_rows = {name: has_pages for _, name, has_pages in tables}

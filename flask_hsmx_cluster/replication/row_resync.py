@@ -20,8 +20,8 @@ from . import copy_in
 from .catalog import Name, SharedTable, describe_counterparts
 from .connections import Connection
 from .owner_rights import Owner, Owners
-from .quarantine.filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON
-from .quarantine.store import Source, Values
+from .quarantine.filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
+from .quarantine.store import Source
 from .row_sql import Key, Rows, identifiers, json_object, listed, row_text, suspend_checks, text
 from .verify import CHUNK_ROWS, Range, differing_keys, digest, next_chunk, row_digests
 

@@ -119,7 +119,7 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     return places
 
 
-def of_table(connection: Connection, oid: int) -> list[str]:
+def search_path_of(connection: Connection, oid: int) -> list[str]:
     """Return the likely search path of a table's writers: its owner's, its own schema, then the host's others."""
     owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [
@@ -143,7 +143,7 @@ def pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Ite
     }
     for function, table in connection.execute(_UNPINNED.encode(), given).fetchall():
         # The cluster's schema at the end marks the setting as the cluster's.
-        path = identifiers([*of_table(connection, table), "pg_temp", SCHEMA])
+        path = identifiers([*search_path_of(connection, table), "pg_temp", SCHEMA])
         yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
         yield from _reload_indexes(connection, function)
     if fetch_one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):

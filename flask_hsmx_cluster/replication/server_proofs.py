@@ -31,12 +31,12 @@ class ServerProofs(Manager):
         report = self._replication.last_report()
         role = self._cluster.role()
         if role == "active" and self._synchronous:
-            yield commits_wait(report.get("commit", _NO_COMMIT))
+            yield prove_synchronous_commits(report.get("commit", _NO_COMMIT))
         elif role == "passive":
-            yield server_is_fit(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
+            yield prove_server_ready(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
 
 
-def commits_wait(commit: CommitObservation) -> Proof:
+def prove_synchronous_commits(commit: CommitObservation) -> Proof:
     """Return the proof of synchronous commits, given the last test commit."""
     waited = commit.get("waited") is True and commit["synchronous"]
     text = (
@@ -47,7 +47,7 @@ def commits_wait(commit: CommitObservation) -> Proof:
     return Proof("database_commits", Sentence("Synchronous commits"), waited, text, commit.get("observed_at"))
 
 
-def server_is_fit(audit: AuditObservation, commit: CommitObservation) -> Proof:
+def prove_server_ready(audit: AuditObservation, commit: CommitObservation) -> Proof:
     """Return the proof that the server would accept writes after a takeover, given the last audit and test commit."""
     key = "database_server"
     subject = Sentence("Database server")

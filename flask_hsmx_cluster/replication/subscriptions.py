@@ -442,7 +442,7 @@ def pause(connection: Connection) -> None:
     disable(connection)
 
 
-def only_followed(connection: Connection) -> bool:
+def was_only_passive(connection: Connection) -> bool:
     """Return whether this gateway has not been promoted since it last followed every stream."""
     return bool(fetch_one(connection, _ONLY_FOLLOWED))
 
@@ -502,7 +502,7 @@ def never_followed_tables(own: Connection, peer: Connection, published: Iterable
     return frozenset((schema, name) for schema, name, _, _ in now - known)
 
 
-def uncopied(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
+def uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
     """On the passive gateway, return the tables whose rows are still to be copied."""
     return set(own.execute(_UNCOPIED.encode(), _as_name_arrays(published)))
 
@@ -512,7 +512,7 @@ def record_replicated(active: Connection) -> None:
     active.execute(_RECORD_REPLICATED, (SCHEMA,))
 
 
-def never_shared(own: Connection, peer: Connection) -> list[Name]:
+def never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
     """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
     followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
     followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}

@@ -11,7 +11,7 @@ from psycopg import sql
 from ..errors import Finding
 from ..sentence import Sentence, joined
 from . import replica_identity, search_path, stored_tables
-from .catalog import Name, SharedTable, Wanted, describe, published_tables
+from .catalog import Name, SharedTable, TableSpec, describe, published_tables
 from .connections import Connection, failures, fetch_one
 from .migration.state import undeclared_tables
 from .names import PUBLICATIONS, SCHEMA
@@ -55,9 +55,9 @@ JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORD
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
 
 
-def table_specs(scope: Scope) -> list[Wanted]:
+def table_specs(scope: Scope) -> list[TableSpec]:
     """Return the shared tables as they are declared."""
-    return [Wanted(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
+    return [TableSpec(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
 
 
 def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
@@ -131,7 +131,7 @@ def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[
     return replace(scope, columns=(*table.columns, *added))
 
 
-def read_layouts(connection: Connection, tables: Sequence[Wanted]) -> dict[str, Layout]:
+def read_layouts(connection: Connection, tables: Sequence[TableSpec]) -> dict[str, Layout]:
     """Return the layouts of the existing tables by name."""
     return {layout.name: layout for layout in map(_build_layout, describe(connection, tables).values())}
 

@@ -308,7 +308,3 @@ def describe_table_counts(counts: Mapping[str, int]) -> str:
     if counts["not_declared"]:
         return _("%(shared)s shared, %(bulk)s bulk, %(local)s local; %(not_declared)s of them not declared", **counts)
     return _("%(shared)s shared, %(bulk)s bulk, %(local)s local", **counts)
-
-
-# Former names.
-DataWords = DataSummary

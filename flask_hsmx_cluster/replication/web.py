@@ -11,7 +11,7 @@ from ..errors import ClusterError
 from ..sentence import Sentence
 from ..web.access import needs
 from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, json_error, page, send
+from ..web.page import PageResponse, json_error, page, send
 from . import text
 from .api import STATUS
 from .host_app import host_database
@@ -40,7 +40,7 @@ def has_database(status: Status | None) -> bool:
 
 
 @needs("view")
-def coverage() -> Answer:
+def coverage() -> PageResponse:
     """Show what is shared of every table and field, and why."""
     return page("coverage", coverage=host_database().coverage())
 

@@ -53,7 +53,7 @@ class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
 
 
 class SurveyJson(TypedDict):
-    """See :class:`.DatabaseFacts`."""
+    """See :class:`.SurveyedDatabase`."""
 
     port: int
     version: int

@@ -64,7 +64,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         worker: ServicesProcess,
         client: ServicesClient,
     ) -> None:
-        super().__init__(worker, heartbeat.listen_to_children)
+        super().__init__(worker, heartbeat.listen_to_workers)
         self._cluster = cluster
         self._node_name = config.node_name
         self._heartbeat = heartbeat

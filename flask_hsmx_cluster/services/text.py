@@ -250,8 +250,3 @@ def _describe_hooks(report: ServicesStatus) -> Iterator[Row]:
             )
         else:
             yield Row("plain", name, _("%(step)s: not called yet", step=step))
-
-
-# Former names.
-traffic = describe_traffic
-ServicesWords = ServicesSummary

@@ -15,7 +15,7 @@ from ..errors import FindingJson
 from ..sentence import Sentence
 from ..values import between, named
 from .model import CONFIRM_WITHIN_S
-from .peer_ports import ports_from
+from .peer_ports import read_peer_ports
 
 RevisionNumber = Annotated[int, between(0, 2**53)]
 ConfirmTime = Annotated[
@@ -234,7 +234,7 @@ class ResolveConflict(
 
 
 class PortReport(TypedDict):
-    ports: Annotated[Sequence[PortJson], ports_from]
+    ports: Annotated[Sequence[PortJson], read_peer_ports]
 
 
 class ReportPorts(PeerRequest[PortReport], name="ports"):

@@ -23,7 +23,7 @@ from . import api, differences
 from .credentials import without_passwords
 from .model import Settings, can_lock_out, from_dict, to_dict
 from .revisions import Revision, conflict_is_mine
-from .sync import SettingsSync, filled
+from .sync import SettingsSync, complete_settings
 from .trial import Trials
 
 DELIVER_INTERVAL_S = 5.0
@@ -137,7 +137,9 @@ class SettingsManager(Manager):
     @handles(api.SaveSettings)
     def save_settings(self, request: api.SaveSettings) -> api.SaveResult:
         current = self._cluster.require_settings()
-        settings = from_dict(filled(request.settings, current, self._cluster.node_id, self._config.node_name))
+        settings = from_dict(
+            complete_settings(request.settings, current, self._cluster.node_id, self._config.node_name)
+        )
         if typos := notify_rules.check_new(settings, current):
             raise ChecksFailed(typos)
         return self._save(settings, request.base_revision, request)

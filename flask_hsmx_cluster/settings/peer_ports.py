@@ -30,7 +30,7 @@ class _PeerPort:
 _PeerPorts = Annotated[list[_PeerPort], max_length(MAX_PORTS)]
 
 
-def ports_from(data: object) -> tuple[PortJson, ...]:
+def read_peer_ports(data: object) -> tuple[PortJson, ...]:
     """Return the network ports that the peer reported, with known keys only.
 
     :raises ValueError: they are malformed.

@@ -11,7 +11,7 @@ from ..errors import Finding
 from ..sentence import Sentence
 from ..values import Json, PortNumber, Text, between, matches, read, write
 from .api import PreflightReport
-from .peer_ports import ports_from
+from .peer_ports import read_peer_ports
 
 #: Oldest protocol that this version still understands.
 MIN_PROTOCOL = 1
@@ -68,7 +68,7 @@ class Report:
 
 
 @dataclass(frozen=True)
-class Facts:
+class GatewayInfo:
     """A gateway's report about itself during pairing.
 
     :param wall_s: its wall clock, s since the epoch.
@@ -87,7 +87,7 @@ class Facts:
     heartbeat_port: PortNumber
     wall_s: float
     in_cluster: bool
-    ports: Annotated[tuple[PortJson, ...], ports_from]
+    ports: Annotated[tuple[PortJson, ...], read_peer_ports]
     machine: Text = ""
     host_key: Text = ""
 
@@ -95,5 +95,5 @@ class Facts:
         return dict(write(self))
 
     @classmethod
-    def from_dict(cls, data: object) -> Facts:
+    def from_dict(cls, data: object) -> GatewayInfo:
         return read(cls, data)

@@ -16,7 +16,6 @@ from ..pppoe import rules as pppoe_rules
 from ..sentence import Sentence
 from ..values import Address
 from .addressing import LINK_NAMES, PORT_NAME, UNKNOWN_GATEWAY_REMEDY, address_fault, address_finding, overlap
-from .credentials import without_passwords as masked  # noqa: F401
 from .model import (
     ANNOUNCE_REFRESH_S,
     BOOT_HOLD_S,

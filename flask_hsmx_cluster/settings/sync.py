@@ -251,7 +251,7 @@ class SettingsSync:
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
         new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
         macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
-        macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
+        macs |= {topology.virtual_mac_of(present, port) for port in topology.watched_port_names(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
             """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
@@ -563,7 +563,7 @@ class SettingsSync:
 
 def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
     """Return networks and aliases whose address is not shared yet on their port, each with its place."""
-    known = {(entry.address.ip, entry.port) for entry in topology.shared_of(present)}
+    known = {(entry.address.ip, entry.port) for entry in topology.planned_addresses(present)}
     return [(where, entry) for where, entry in entries(settings) if (entry.address.ip, entry.port) not in known]
 
 
@@ -576,7 +576,7 @@ def _node_ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
 
 
-def filled(
+def complete_settings(
     data: SettingsJson, present: Settings | None, node_id: str, name: str, former_id: str = "self"
 ) -> SettingsJson:
     """Return settings in dict form with ids, this gateway's name and stored passwords filled in.

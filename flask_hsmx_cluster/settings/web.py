@@ -22,7 +22,7 @@ from ..web import page as web_page
 from ..web.access import needs
 from ..web.form_fields import Ports
 from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import Answer, demand, http_status, page, send, show_message
+from ..web.page import PageResponse, http_status, page, require_valid_form, send, show_message
 from . import api, differences, interface_section, review, rules
 from . import model as settings
 from .client import FormedSettings, if_formed, peer_id_of, require_formed
@@ -69,7 +69,7 @@ def _is_general() -> bool:
 
 
 @needs("view")
-def index() -> Answer:
+def index() -> PageResponse:
     """Show the state of the cluster, and its settings."""
     status = send(GetStatus())
     if status["cluster"] is None:
@@ -82,7 +82,7 @@ def index() -> Answer:
 
 
 @needs("administer")
-def save() -> Answer:
+def save() -> PageResponse:
     """Save the settings, or do what another button of the form says."""
     current = if_formed(send(api.GetSettings()))
     if current is None:
@@ -145,7 +145,7 @@ def save() -> Answer:
     return redirect(url_for(".index", tab="settings"), 303)
 
 
-def _preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> Answer:
+def _preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> PageResponse:
     """Return what saving would change, for the save bar; nothing while the form is incomplete or outdated."""
     if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(current["revision"])):
         return "", 204
@@ -212,7 +212,7 @@ def _unmatched_port_finding(name: str) -> Finding:
 
 
 @needs("view")
-def peer_ports() -> Answer:
+def peer_ports() -> PageResponse:
     """Return the other gateway's ports, matched by name with this gateway's.
 
     The query may give this gateway's address for each port, to select the matching address of the peer.
@@ -231,7 +231,7 @@ def peer_ports() -> Answer:
 
 
 @needs("view")
-def conflict_page() -> Answer:
+def conflict_page() -> PageResponse:
     """Show two revisions side by side."""
     current = send(api.GetSettings())
     if current["conflict"] is None:
@@ -242,17 +242,17 @@ def conflict_page() -> Answer:
 
 
 @needs("administer")
-def resolve_conflict() -> Answer:
+def resolve_conflict() -> PageResponse:
     """Keep one of two revisions."""
     form = ConflictForm()
-    demand(form)
+    require_valid_form(form)
     result = send(api.ResolveConflict(keep=form.keep.data))
     show_message(_("The conflict is resolved: revision %(n)s is in force.", n=result["revision"]))
     return redirect(url_for(".index"), 303)
 
 
 @needs("view")
-def revisions() -> Answer:
+def revisions() -> PageResponse:
     """List the revisions, each with its changes."""
     status = send(GetStatus())
     if status["cluster"] is None:
@@ -263,7 +263,7 @@ def revisions() -> Answer:
 
 
 @needs("administer")
-def restore_page(number: int) -> Answer:
+def restore_page(number: int) -> PageResponse:
     """Show what going back to a revision would change."""
     dry_run = send(api.RestoreRevision(revision=number, dry_run=True))
     form = RevisionForm(formdata=None, data={"base_revision": str(dry_run["revision"])})
@@ -278,9 +278,9 @@ def restore_page(number: int) -> Answer:
 
 
 @needs("administer")
-def restore_revision(number: int) -> Answer:
+def restore_revision(number: int) -> PageResponse:
     """Save a former revision as a new one; on trial, if that can lock somebody out."""
-    demand(RevisionForm())
+    require_valid_form(RevisionForm())
     restore = partial(api.RestoreRevision, revision=number, base_revision=_posted_revision("base_revision"))
     within_s = _time_to_confirm(send(restore(dry_run=True)))
     result = send(restore(confirm_within_s=within_s) if within_s else restore())
@@ -295,15 +295,15 @@ def _time_to_confirm(dry_run: api.SaveResult) -> int | None:
 
 
 @needs("view")
-def revision_trial() -> Answer:
+def revision_trial() -> PageResponse:
     """Return whether settings wait for their confirmation; the banner polls this."""
     return jsonify(send(api.GetTrial()))
 
 
 @needs("administer")
-def confirm_settings() -> Answer:
+def confirm_settings() -> PageResponse:
     """Keep the settings on trial."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     result = send(api.ConfirmSettings(revision=_posted_revision("revision")))
     if result["delivered"]:
         show_message(_("Revision %(n)s is confirmed and stays in force.", n=result["revision"]))
@@ -320,9 +320,9 @@ def confirm_settings() -> Answer:
 
 
 @needs("administer")
-def revert_settings() -> Answer:
+def revert_settings() -> PageResponse:
     """Undo the settings on trial now."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     result = send(api.RevertSettings(revision=_posted_revision("revision")))
     show_message(_("The former settings are back, as revision %(n)s.", n=result["revision"]))
     return _redirect_back()
@@ -335,7 +335,7 @@ def _posted_revision(name: str) -> int:
     return number
 
 
-def _redirect_back() -> Answer:
+def _redirect_back() -> PageResponse:
     """Return to the page that showed the banner, if that is one of the cluster's."""
     home = url_for(".index")
     target = request.form.get("next", "")

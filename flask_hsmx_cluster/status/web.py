@@ -31,11 +31,11 @@ from ..web.access import needs
 from ..web.diagram import describe_diagram, draw_diagram
 from ..web.navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
 from ..web.page import (
-    Answer,
-    demand,
+    PageResponse,
     json_error,
     may_administer,
     page,
+    require_valid_form,
     send,
     show_message,
 )
@@ -112,7 +112,7 @@ def _list_moving_addresses(status: Status) -> list[str]:
 
 
 @needs("view")
-def status_json() -> Answer:
+def status_json() -> PageResponse:
     """Return the agent's status; with ``?parts=1`` also the pieces of the page that show it.
 
     ``?seen=VERSION`` is the poll of an open page.
@@ -136,7 +136,7 @@ def status_json() -> Answer:
     return jsonify({**status, **_render_parts(status, PARTS)} if "parts" in request.args else status)
 
 
-def _answer_poll(page_version: str, figures: str | None) -> Answer:
+def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
     """Return 204 if the page is current, else the parts that it needs.
 
     :param figures: it wants the measurements anyway; ``all``: those of the agent's inside too.
@@ -178,30 +178,30 @@ def _render_parts(status: Status, names: Iterable[str]) -> RenderedParts:
 
 
 @needs("administer")
-def failover_page() -> Answer:
+def failover_page() -> PageResponse:
     """Say what a failover will do."""
     return page("failover", status=send(GetStatus()))
 
 
 @needs("administer")
-def failover() -> Answer:
+def failover() -> PageResponse:
     """Fail over."""
     form = forms.FailoverForm()
-    demand(form)
+    require_valid_form(form)
     return handover.perform(lambda: describe_failover(send(FailOver(force=True) if form.force.data else FailOver())))
 
 
 @needs("administer")
-def maintenance_page() -> Answer:
+def maintenance_page() -> PageResponse:
     """Say what maintenance will do."""
     return page("maintenance", status=send(GetStatus()))
 
 
 @needs("administer")
-def maintenance() -> Answer:
+def maintenance() -> PageResponse:
     """Switch maintenance on or off."""
     form = forms.MaintenanceForm()
-    demand(form)
+    require_valid_form(form)
 
     def begin() -> str:
         forced = {"force": True} if form.force.data else {}
@@ -216,13 +216,13 @@ def maintenance() -> Answer:
 
 
 @needs("administer")
-def take_over_page() -> Answer:
+def take_over_page() -> PageResponse:
     """Show the risks of a forced takeover."""
     return page("take_over", form=forms.TakeOverForm(formdata=None), status=send(GetStatus()))
 
 
 @needs("administer")
-def take_over() -> Answer:
+def take_over() -> PageResponse:
     """End the wait for a silent peer, and take over."""
     form = forms.TakeOverForm()
     if not form.validate_on_submit():
@@ -236,7 +236,7 @@ def take_over() -> Answer:
 
 
 @needs("view")
-def promise() -> Answer:
+def promise() -> PageResponse:
     """Show what each fault may cost with the present settings."""
     site, is_formed = _fetch_site()
     return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from ..arbiter import api as arbiter_api
 from ..core.health.status import Status
 from ..core.settings.json_form import SettingsJson
-from ..decision.bounds import Bound, Fault, Site, bound, relieved_s
-from ..decision.health import DATABASE_AWAY_S
+from ..decision.bounds import Bound, Fault, Site, addresses_gone_after_s, bound
+from ..decision.health import DATABASE_GRACE_S
 from ..decision.model import NEVER, ArbiterUse
 from ..replication import api as replication_api
 from ..services import api as services_api
@@ -131,7 +131,7 @@ def list_limits(site: Site) -> list[str]:
 
 
 def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
-    served_s = number(relieved_s(site.timing), 1)
+    served_s = number(addresses_gone_after_s(site.timing), 1)
     one_serves = _("The arbiter lets only one gateway serve.")
     return {
         Fault.REQUEST: (
@@ -205,7 +205,7 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
                 "Guests are still served. The failure is detected within 1 s (3 s if PostgreSQL hangs), and "
                 "writes fail or wait in the meantime. The cluster fails over after %(away)s s, so a restart "
                 "of PostgreSQL causes no failover.",
-                away=f"{DATABASE_AWAY_S:g}",
+                away=f"{DATABASE_GRACE_S:g}",
             ),
         ),
         Fault.CABLES: (
@@ -271,12 +271,3 @@ def guarantees_to_json(site: Site, formed: bool) -> GuaranteesJson:
         "conditions": list_conditions(site),
         "limits": list_limits(site),
     }
-
-
-# Former names.
-Promise = Guarantee
-promises = list_guarantees
-at_most = format_bound
-conditions = list_conditions
-limits = list_limits
-as_dict = guarantees_to_json

@@ -10,16 +10,14 @@ import time
 from collections.abc import Callable, Iterator
 
 from ..alarms import root_causes
-from ..core.health import text as health_text
 from ..core.health.status import ProofStatus, Status
-from ..core.health.text import Kind as Kind
 from ..core.health.text import (
+    Kind,
     active_gateway,
     list_virtual_ips,
     peer_name,
 )
 from ..core.health.topics import TOPICS
-from ..core.i18n import formats
 from ..core.i18n.formats import (
     escape_controls,
     format_duration,
@@ -27,10 +25,8 @@ from ..core.i18n.formats import (
     strip_prefix_length,
 )
 from ..files import api as files_api
-from ..peer import text as membership_text
 from ..pppoe import api as pppoe_api
 from ..replication import api as replication_api
-from ..replication import text as replication_text
 from ..sentence import Sentence
 from ..services import api as services_api
 from ..translate import format_time
@@ -288,43 +284,3 @@ def describe_step(name: str, status: Status) -> str:
     if name == "replace":
         return _("Replace %(name)s …", name=peer_name(status))
     return _(TOPICS[name].label)
-
-
-# Former names.
-notice = describe_unreplicated
-headline = describe_headline
-condition = rate_condition
-since = describe_active_since
-details = list_details
-faults = list_faults
-readiness = describe_readiness
-obstacles = list_obstacles
-proof_line = split_proof_text
-step = describe_step
-reading = describe_probe
-failover_plan = plan_failover
-maintenance_plan = plan_maintenance
-preference_status = describe_preference
-take_over_plan = plan_takeover
-duration = formats.format_duration
-milliseconds = formats.format_milliseconds
-size = formats.format_size
-join = formats.join_with_and
-visible = formats.escape_controls
-with_code = formats.mark_up_code
-bare = formats.strip_prefix_length
-role = health_text.describe_role
-active = health_text.active_gateway
-link_name = health_text.describe_link
-path_state = health_text.describe_path_state
-failed_over = health_text.describe_failover
-addresses = health_text.list_virtual_ips
-unprobed = health_text.describe_unprobed
-NOT_POSTGRESQL = replication_text.NOT_POSTGRESQL
-SHARED = replication_text.SHARING_MODES
-shared = replication_text.describe_sharing
-table_count = replication_text.describe_table_counts
-left = membership_text.describe_departure
-leave_plan = membership_text.plan_leave
-replace_plan = membership_text.plan_replace
-SIGNS = health_text.SIGNS

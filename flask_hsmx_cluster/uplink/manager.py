@@ -12,10 +12,10 @@ from ..agent.scheduler import Periodic
 from ..agent.store.store import NodeStore
 from ..alarms import Alarm, AlarmRegistry
 from ..core.rpc.dispatch import handles
-from ..decision.health import BETTER_AFTER_S
+from ..decision.health import RECOVERY_PERIOD_S
 from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..firewall.named_ports import left_behind, read_references
+from ..firewall.named_ports import find_broken_references, read_references
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.topology import shared_by_port
 from ..linux.clock import boot_time_s
@@ -38,7 +38,7 @@ RETRACE_INTERVAL_S = 1.0
 #: While a proof fails and is read, the job runs this often, s.
 REPAIR_INTERVAL_S = 2.0
 #: The decision core believes a recovery once it has been reported for a while. It is repeated this long, s.
-RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * BETTER_AFTER_S
+RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * RECOVERY_PERIOD_S
 #: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
 RUNS_PER_CYCLE = 3
 #: Paths traced in one run: those that are due, and those not yet traced in this role.
@@ -306,4 +306,4 @@ class UplinkManager(Manager):
 
 def _names_only_macvlan(path: GuestPath) -> bool:
     """Return whether the firmware has rules that the passive gateway's test packets miss: they arrive on the port."""
-    return path.virtual_mac and any(left_behind(read_references(), device_name(path.port), path.port))
+    return path.virtual_mac and any(find_broken_references(read_references(), device_name(path.port), path.port))

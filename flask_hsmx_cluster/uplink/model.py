@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
 
-from ..heartbeat.topology import ports_of, shared_of
+from ..heartbeat.topology import planned_addresses, watched_port_names
 from ..settings.model import Settings, router_of
 from ..values import Interface
 
@@ -103,9 +103,9 @@ class Trace:
 
 def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
     """Return a path for each shared network that has room for guests."""
-    planned = shared_of(settings)
+    planned = planned_addresses(settings)
     shared = frozenset(entry.address.ip.packed for entry in planned)
-    watched = ports_of(settings)
+    watched = watched_port_names(settings)
     links = frozenset(
         link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
     )

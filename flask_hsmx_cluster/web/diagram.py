@@ -166,8 +166,3 @@ def _state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
     if readings & {"held", "answered"}:
         return "up"
     return "down" if readings and readings <= {"no_carrier", "silent"} else "unknown"
-
-
-# Former names.
-diagram = draw_diagram
-describe = describe_diagram

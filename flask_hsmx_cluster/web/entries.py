@@ -20,7 +20,7 @@ from ..settings.client import FormedSettings, if_formed
 from ..settings.forms import RevisionForm
 from ..translate import gettext as _
 from .access import needs
-from .page import Answer, demand, http_status, page, ports, send, show_message
+from .page import PageResponse, http_status, page, ports, require_valid_form, send, show_message
 
 
 class EntryForm(RevisionForm):
@@ -68,19 +68,19 @@ class EntryPage(ABC, Generic[Form]):
             blueprint.add_url_rule(path, endpoint, cls._view(action, endpoint), methods=[method])
 
     @classmethod
-    def _view(cls, action: str, endpoint: str) -> Callable[..., Answer]:
+    def _view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
         @needs("view" if action == "index" else "administer")
-        def view(**arguments: str) -> Answer:
+        def view(**arguments: str) -> PageResponse:
             current = if_formed(send(GetSettings()))
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
-            method: Callable[..., Answer] = getattr(cls(current), action)
+            method: Callable[..., PageResponse] = getattr(cls(current), action)
             return method(**arguments)
 
         view.__name__ = view.__qualname__ = endpoint  # the host's extensions distinguish views by name
         return view
 
-    def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> Answer:
+    def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> PageResponse:
         """Show the list and a form for each kind. The form that was ``submitted`` is open and keeps its input."""
         forms = {
             kind: submitted if submitted and submitted.kind == kind else form_class(**self.initial())
@@ -88,15 +88,15 @@ class EntryPage(ABC, Generic[Form]):
         }
         return self._render(self.endpoint, **{**self.list_context(forms, submitted), **context}), code
 
-    def add(self, kind: str = "") -> Answer:
+    def add(self, kind: str = "") -> PageResponse:
         form = self.forms[kind]()
         return self.index(form, code) if (code := self._save(form)) else self.redirect_to_list()
 
-    def edit(self, name: str, kind: str = "") -> Answer:
+    def edit(self, name: str, kind: str = "") -> PageResponse:
         kind, data = self.find(name, kind)
         return self._render(self.edit_template, **self.edit_context(self.forms[kind](**self.initial(**data)), name))
 
-    def change(self, name: str, kind: str = "") -> Answer:
+    def change(self, name: str, kind: str = "") -> PageResponse:
         kind, _data = self.find(name, kind)
         form = self.forms[kind]()
         form.entry = name
@@ -105,7 +105,7 @@ class EntryPage(ABC, Generic[Form]):
         return self.redirect_to_list()
 
     @abstractmethod
-    def remove(self, name: str) -> Answer: ...
+    def remove(self, name: str) -> PageResponse: ...
 
     @abstractmethod
     def list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
@@ -138,16 +138,16 @@ class EntryPage(ABC, Generic[Form]):
             form.attach(error.findings)
             return None
 
-    def save_removal(self, change: Callable[[], SettingsJson]) -> Answer:
+    def save_removal(self, change: Callable[[], SettingsJson]) -> PageResponse:
         """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
-        demand(form := RevisionForm())
+        require_valid_form(form := RevisionForm())
         if form.base_revision.data != str(self.revision):
             raise RequestRefused(_outdated_finding().text, _outdated_finding().remedy)
         review.show_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
         return self.redirect_to_list()
 
     @classmethod
-    def redirect_to_list(cls) -> Answer:
+    def redirect_to_list(cls) -> PageResponse:
         return redirect(url_for(f".{cls.endpoint}"), 303)
 
     def _propose(self, wanted: SettingsJson) -> SaveResult:

@@ -19,7 +19,7 @@ from ..core.health.text import active_gateway
 from ..core.i18n.formats import strip_prefix_length
 from ..core.node.api import MAX_REFUSAL, GetStatus, RecordRefusal
 from ..errors import ClusterError
-from .page import Answer, page, send, show_message
+from .page import PageResponse, page, send, show_message
 from .reached_address import connected_addresses
 
 log = logging.getLogger(__name__)
@@ -37,7 +37,7 @@ def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
         _ADDRESS_SOURCES.append(source)
 
 
-def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> Answer:
+def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
     """Carry out an action, and lead to its confirmation.
 
     :param action: calls the agent, and returns the confirmation.

@@ -112,13 +112,19 @@ def _describe_operation(path: str, method: str, verb: Verb, components: Componen
         "x-permission": verb.permission,
         "operationId": f"{method.lower()}-{re.sub('[^a-z]+', '-', path).strip('-')}",
         "parameters": [
-            *({"name": name, "in": "path", "required": True, "schema": verb.arguments[name].schema} for name in path_names),
+            *(
+                {"name": name, "in": "path", "required": True, "schema": verb.arguments[name].schema}
+                for name in path_names
+            ),
             *({"name": name, "in": "query", "schema": argument.schema} for name, argument in query.items()),
         ],
     }
 
     def describe_response(description: str, reply_type: object) -> Schema:
-        return {"description": description, "content": {"application/json": {"schema": components.schema_of(reply_type)}}}
+        return {
+            "description": description,
+            "content": {"application/json": {"schema": components.schema_of(reply_type)}},
+        }
 
     errors = dict(_ERRORS)
     if query:

@@ -24,7 +24,7 @@ from .navigation import build_menu
 FLASH = "hsmx-cluster"
 Severity = Literal["ok", "info", "warn", "bad"]
 _SEVERITIES = {FLASH: "ok", **{f"{FLASH}-{name}": name for name in ("info", "warn", "bad")}}
-Answer = str | BaseResponse | tuple[str, int]
+PageResponse = str | BaseResponse | tuple[str, int]
 #: HTTP status by error code.
 HTTP_STATUS = {
     "agent_unavailable": 503,
@@ -58,7 +58,7 @@ def may_administer() -> bool:
     return state().allows("administer")
 
 
-def demand(form: forms.BaseForm) -> None:
+def require_valid_form(form: forms.BaseForm) -> None:
     """Validate a form that has only a button. Raise if its CSRF token is missing or expired."""
     if not form.validate_on_submit():
         raise RequestRefused(
@@ -135,7 +135,7 @@ def wants_json() -> bool:
     return request.path.endswith(".json") or request.accept_mimetypes.best == "application/json"
 
 
-def show_error(error: ClusterError) -> Answer:
+def show_error(error: ClusterError) -> PageResponse:
     """Show what the agent refused, or that it does not run."""
     if wants_json():
         return json_error(error)

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import yaml
 
-from flask_hsmx_cluster.web.monitoring import metrics_text
+from flask_hsmx_cluster.status.metrics import metrics_text
 
 from ..manual.pages import blocks
 from ..web.fake_agent import FakeAgent, data_status

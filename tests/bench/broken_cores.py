@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.simulation.broken.cores import all_cores
-from tests.simulation.broken.court import Court
+from tests.simulation.broken.court import MutationRunner
 
 from .results import Results
 
@@ -12,7 +12,7 @@ UNITS = {"broken_cores": "", "broken_cores_caught": "", "broken_cores_caught_aft
 
 def measure(results: Results) -> None:
     """Judge each broken core once; the court keeps its verdicts, and goes on where it was interrupted."""
-    verdicts = list(Court().judge(all_cores()))
+    verdicts = list(MutationRunner().judge(all_cores()))
     results.values.update(
         {
             "broken_cores": [len(verdicts)],

@@ -57,7 +57,7 @@ def service_status(gateway: Gateway, participant: str) -> dict[str, Any]:
     return dict(services.get(participant, {}))
 
 
-def conntrack_is_synchronised(lab: Lab, timeout_s: float = 30) -> Gateway:
+def wait_for_conntrack_sync(lab: Lab, timeout_s: float = 30) -> Gateway:
     """Wait until the passive gateway knows of the active one's connections as they are; return the active."""
     deadline = time.monotonic() + timeout_s
     while True:
@@ -94,7 +94,7 @@ def move(lab: Lab, active: Gateway, how: str) -> tuple[bool, float]:
 def _ready(conntrack: bool) -> Iterator[Run]:
     with pair_with_wan("on" if conntrack else "off") as lab:
         suffix = "" if conntrack else "_without"
-        ready = conntrack_is_synchronised if conntrack else wait_for_roles
+        ready = wait_for_conntrack_sync if conntrack else wait_for_roles
 
         def run() -> Figures:
             figures = {}

@@ -21,7 +21,7 @@ from flask_hsmx_cluster.replication.connections import Connection
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab import LabError
 from sample_app.lab.postgres import PostgresServer, binaries
-from tests.replication.side import Side
+from tests.replication.side import GatewayDatabase
 
 from . import data_lab, data_large, former, quarantine
 from .results import Results
@@ -41,7 +41,7 @@ TURN_S = 1.0
 class _Turns:
     """Two gateways that take turns at being active."""
 
-    def __init__(self, a: Side, b: Side, tables: Sequence[str]) -> None:
+    def __init__(self, a: GatewayDatabase, b: GatewayDatabase, tables: Sequence[str]) -> None:
         self.active = a
         self.passive = b
         self._tables = tables
@@ -52,10 +52,10 @@ class _Turns:
         with self.active.server.connect() as connection:
             for name in self._tables:
                 connection.execute(f"INSERT INTO {name} (v) VALUES ('x')".encode())
-        self.active.tend_active()
+        self.active.maintain_active()
         self.passive.wait_for(self.active)
         for _ in range(3):
-            self.passive.tend_passive()
+            self.passive.maintain_passive()
             time.sleep(random.uniform(0.5, 1))
 
     def promote(self) -> float:
@@ -74,7 +74,7 @@ class _Turns:
         self.active = self.passive
         self.passive = former
         promotion.demote(former.connection, 0)
-        self.active.tend_active()
+        self.active.maintain_active()
         former.follow(self.active)
         self.active.be_synchronous()
 
@@ -132,7 +132,7 @@ def _throughput() -> Iterator[Run]:
             yield lambda: _ratios(active, bare[0], scope)
 
 
-def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
+def _ratios(active: GatewayDatabase, bare: PostgresServer, scope: Scope) -> Figures:
     """Measure the three in short turns, each time in another order, and compare the medians.
 
     Whatever else the machine does meanwhile then hits all three alike.

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.conftest import FOLLOWER, PASSWORD
-from tests.replication.side import NODE_IDS, Side, wait_until
+from tests.replication.side import NODE_IDS, GatewayDatabase, wait_until
 
 from .contents import differing
 from .data_lab import hotel, server_of
@@ -152,7 +152,7 @@ def _forming() -> Iterator[Run]:
     scope = Scope((TableScope("public", "voucher", "shared"),))
     with two_servers() as servers, contextlib.ExitStack() as undo:
         a, b = (
-            undo.enter_context(contextlib.closing(Side(server, own, other, scope, _VOUCHER)))
+            undo.enter_context(contextlib.closing(GatewayDatabase(server, own, other, scope, _VOUCHER)))
             for server, own, other in zip(servers, NODE_IDS, reversed(NODE_IDS), strict=True)
         )
         a.promote(1)
@@ -174,7 +174,7 @@ def _forming() -> Iterator[Run]:
         yield run
 
 
-def _first_copy(active: Side, passive: Side) -> None:
+def _first_copy(active: GatewayDatabase, passive: GatewayDatabase) -> None:
     with connect(passive.server.dsn) as own, connect(active.server.dsn) as peer:
         between = Gateways(
             own,

@@ -58,12 +58,12 @@ def _reapplying(kind: str, size: str) -> Iterator[Run]:
                     connection.execute("SET synchronous_commit = off; SET session_replication_role = replica")
                     connection.execute(_LOST[kind].format(rows=rows).encode())
                 two.rejoin(two.a, two.b, fork)
-                commit_mode.set_name(two.b.connection, SUBSCRIPTION)
+                commit_mode.set_standby_name(two.b.connection, SUBSCRIPTION)
                 began = time.monotonic()
                 began_cpu = time.process_time()
                 state = Quarantine(two).do("reapply")
                 took_s = time.monotonic() - began
-                commit_mode.set_name(two.b.connection, "")
+                commit_mode.set_standby_name(two.b.connection, "")
             print(f"{kind}, {rows:,} rows: {time.process_time() - began_cpu:.1f} s of CPU in Python", file=sys.stderr)
             if state["done"] != rows:
                 raise LabError(f"not all was applied: {state}")

@@ -11,7 +11,7 @@ from pathlib import Path
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
 from tests.replication.conftest import make_follower
-from tests.replication.side import NODE_IDS, Side, wait_until
+from tests.replication.side import NODE_IDS, GatewayDatabase, wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
 SETTINGS = {**READY, "shared_buffers": "128MB", "max_connections": "60", "autovacuum": "off"}
@@ -34,14 +34,16 @@ def two_servers() -> Iterator[tuple[PostgresServer, PostgresServer]]:
 
 
 @contextlib.contextmanager
-def two_sides(servers: Sequence[PostgresServer], scope: Scope, tables: str) -> Iterator[tuple[Side, Side]]:
+def two_sides(
+    servers: Sequence[PostgresServer], scope: Scope, tables: str
+) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """An active gateway, and one that follows it synchronously.
 
     :param tables: SQL that makes the tables of the scope.
     """
     with contextlib.ExitStack() as undo:
         a, b = (
-            undo.enter_context(contextlib.closing(Side(server, own, other, scope, tables)))
+            undo.enter_context(contextlib.closing(GatewayDatabase(server, own, other, scope, tables)))
             for server, own, other in zip(servers, NODE_IDS, reversed(NODE_IDS), strict=True)
         )
         a.promote(1)

@@ -12,8 +12,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo import free_ports
-from sample_app.forward import Forwarder, Target
+from sample_app.forward import Forwarder, Target, free_ports
 from sample_app.lab import Lab
 from sample_app.lab_page.server import LabPage
 from sample_app.machines import APP, Machines

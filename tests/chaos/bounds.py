@@ -11,8 +11,8 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
-from flask_hsmx_cluster.decision.bounds import Fault, Site, relieved_s
+from flask_hsmx_cluster.decision.arbiter import REPLY_TIMEOUT_S
+from flask_hsmx_cluster.decision.bounds import Fault, Site, addresses_gone_after_s
 from flask_hsmx_cluster.decision.bounds import bound as stated
 from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
 from flask_hsmx_cluster.text import promise
@@ -112,7 +112,7 @@ def _guaranteed_bound(fault: Fault, site: Site = SITE) -> Bound:
 
 _SITES = {arbiter: replace(SITE, arbiter=arbiter) for arbiter in ArbiterUse}
 _WHY = {
-    arbiter: {guarantee.fault: guarantee.why for guarantee in promise.promises(site)}
+    arbiter: {guarantee.fault: guarantee.why for guarantee in promise.list_guarantees(site)}
     for arbiter, site in _SITES.items()
 }
 
@@ -157,7 +157,7 @@ OVERLAPPING = Bound(
 )
 #: An agent is dead, away or stands still, and the other gateway cannot see that its kernel still answers.
 UNATTENDED = Bound(
-    relieved_s(SITE.timing) * 1000 + OVERLAPPING.two_ms,
+    addresses_gone_after_s(SITE.timing) * 1000 + OVERLAPPING.two_ms,
     OVERLAPPING.none_ms,
     "the kernel of a gateway whose agent is dead ends the lease; on a dead network nobody sees it until then",
 )
@@ -231,10 +231,10 @@ def _bound_of_overlapping_faults(kinds: list[str], arbiter: ArbiterUse) -> Bound
             two_ms = math.inf
             why = "together they may sever every wire: both serve while they last"
         elif arbiter is ArbiterUse.ASKED:
-            two_ms = max(two_ms, 1000 * MAX_ANSWER_S)
+            two_ms = max(two_ms, 1000 * REPLY_TIMEOUT_S)
             why = "the arbiter lets one of them serve"
     if arbiter:
-        waits_s = MAX_ANSWER_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
+        waits_s = REPLY_TIMEOUT_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
     return Bound(two_ms, result.none_ms + 1000 * waits_s, why)
 
 

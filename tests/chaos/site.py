@@ -18,9 +18,9 @@ from typing import Any
 
 import psycopg
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.decision.model import ArbiterUse
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.replication.names import SUBSCRIPTION
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, LabError, Seller, form
 from sample_app.lab.measure import Interval, Watcher

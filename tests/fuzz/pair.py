@@ -12,18 +12,18 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin
 
 from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, open_answer, seal_request
+from flask_hsmx_cluster.core.settings.pppoe import MAX_CONNECTIONS
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
-from flask_hsmx_cluster.notify.manager import MAX_REPORTED, MAX_TAKEN
+from flask_hsmx_cluster.notify.manager import MAX_RECEIVED_IDS, MAX_REPORTED_ALARMS
 from flask_hsmx_cluster.notify.message import Notice
-from flask_hsmx_cluster.pppoe.config import MAX_CONNECTIONS
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 from flask_hsmx_cluster.replication import preflight as replication_preflight
 from flask_hsmx_cluster.replication.manager import CREDENTIALS
-from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
 from flask_hsmx_cluster.settings.revisions import MAX_LINEAGE, Revision
 from tests.unit.gateways import World, in_memory, without_real_links
@@ -238,8 +238,8 @@ class FuzzPair:
         for what, size, most in (
             ("incarnations", len(rpc._incarnations), 1),
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
-            ("news", len(notifier._taken), MAX_TAKEN),
-            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED),
+            ("news", len(notifier._taken), MAX_RECEIVED_IDS),
+            ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED_ALARMS),
             ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
             ("forebears", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
         ):

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import lease_of, ports_now, remove_virtual_devices, virtual_devices
+from flask_hsmx_cluster.heartbeat.devices import create_lease, ensure_virtual_devices, ports_now, remove_virtual_devices
 from flask_hsmx_cluster.heartbeat.topology import Membership
 from flask_hsmx_cluster.linux.netlink import RequestSocket
 from flask_hsmx_cluster.linux.ports import prepare_port, read_sysctl
@@ -73,7 +73,7 @@ class Gateway:
         self.applied = settings_of(*networks, **options)
         membership = Membership("a" * 32, self.applied, 1, ())
         ports = {port.name: port for port in ports_now()}
-        self.lease = lease_of(membership, self.requests, ports, virtual_devices(membership, ports))
+        self.lease = create_lease(membership, self.requests, ports, ensure_virtual_devices(membership, ports))
 
     def claim(self) -> None:
         self.lease.hold_for(600)

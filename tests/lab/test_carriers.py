@@ -50,7 +50,7 @@ class Ledger:
     def reserve_term(self, _upto: int) -> None:
         self._meanwhile()
 
-    def standing(self) -> DataFreshness:
+    def data_freshness(self) -> DataFreshness:
         return DataFreshness()
 
     def peer_macs(self) -> dict[str, bytes]:

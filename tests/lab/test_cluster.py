@@ -19,8 +19,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision.evidence import LEARNED_S
-from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S
+from flask_hsmx_cluster.linux.frame_builder import FrameRequest, build_frames
 from flask_hsmx_cluster.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S, Namespace
@@ -275,7 +275,7 @@ def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> No
 
     :param others: somebody is heard in that network, too; that is told apart once the neighbours are learned.
     """
-    time.sleep(LEARNED_S + 3 if others else 1)
+    time.sleep(LEARNING_PERIOD_S + 3 if others else 1)
     lab.client.run("ping", "-c1", lab.virtual_ip)
     with lab.switch.entered():
         other = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 import pytest
 
 from sample_app.lab import Conversation, Gateway, Lab, wait_for_roles
-from tests.bench.connections import connections_told, move, pair_with_wan, shown_of
+from tests.bench.connections import move, pair_with_wan, service_status, wait_for_conntrack_sync
 
 from ..waiting import within
 
@@ -63,17 +63,17 @@ def seen_from_outside(gateway: Gateway, lab: Lab) -> str:
 
 @pytest.mark.parametrize("how", [pytest.param("request", marks=pytest.mark.thorough), "poweroff"])
 def test_open_connections_survive_a_failover(lab: Lab, how: str) -> None:
-    active = connections_told(lab)
+    active = wait_for_conntrack_sync(lab)
     survived, _ = move(lab, active, how)
     assert survived
-    commit = shown_of(wait_for_roles(lab), "conntrack")["last_commit"]
+    commit = service_status(wait_for_roles(lab), "conntrack")["last_commit"]
     assert commit
     assert commit["took_ms"] > 0
 
 
 def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
     """Its kernel ends the lease, and with the address all that was masqueraded: the other gateway must not hear it."""
-    active = connections_told(lab)
+    active = wait_for_conntrack_sync(lab)
     other = lab.other(active)
     with Conversation(lab) as busy, Conversation(lab, silent=True) as silent:
         lab.faults.freeze_agent(active)
@@ -88,12 +88,12 @@ def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
 
 
 def test_a_conntrackd_that_was_killed_comes_back(lab: Lab) -> None:
-    passive = lab.other(connections_told(lab))
+    passive = lab.other(wait_for_conntrack_sync(lab))
     running = passive.namespace.processes()
     daemon = min(pid for pid, line in running.items() if "conntrackd" in line.split()[0])  # later ones ask it something
     os.kill(daemon, signal.SIGKILL)
-    assert within(10, lambda: shown_of(passive, "conntrack")["state"] == "down")
-    assert within(10, lambda: shown_of(passive, "conntrack")["state"] == "running")
+    assert within(10, lambda: service_status(passive, "conntrack")["state"] == "down")
+    assert within(10, lambda: service_status(passive, "conntrack")["state"] == "running")
 
 
 def alarms_are(lab: Lab, *keys: str) -> bool:
@@ -115,7 +115,7 @@ def closed(gateway: Gateway, ports: str) -> Iterator[None]:
 
 @pytest.mark.thorough
 def test_a_closed_port_is_an_alarm_on_both_gateways(lab: Lab) -> None:
-    with closed(connections_told(lab), "sync0, backup0"):
+    with closed(wait_for_conntrack_sync(lab), "sync0, backup0"):
         assert within(35, lambda: alarms_are(lab, "conntrack_sync"))
     assert within(15, lambda: alarms_are(lab))
 
@@ -123,7 +123,7 @@ def test_a_closed_port_is_an_alarm_on_both_gateways(lab: Lab) -> None:
 @pytest.mark.thorough
 @pytest.mark.parametrize("port", ["sync0", "backup0"])
 def test_conntrackd_uses_the_other_link_if_one_is_blocked_and_raises_an_alarm(lab: Lab, port: str) -> None:
-    active = connections_told(lab)
+    active = wait_for_conntrack_sync(lab)
     with closed(lab.other(active), port):
         assert within(50, lambda: alarms_are(lab, "conntrack_link"))
         assert move(lab, active, "request")[0]
@@ -131,7 +131,7 @@ def test_conntrackd_uses_the_other_link_if_one_is_blocked_and_raises_an_alarm(la
 
 
 def test_nobody_but_the_other_gateway_reaches_its_port(lab: Lab) -> None:
-    passive = lab.other(connections_told(lab))
+    passive = lab.other(wait_for_conntrack_sync(lab))
     own = passive.address("sync0").partition("/")[0]
     lab.client.ip(f"route replace {own}/32 via {passive.address('lan0').partition('/')[0]}")
     with lab.client.socket(socket.AF_INET, socket.SOCK_DGRAM) as stranger:
@@ -140,16 +140,16 @@ def test_nobody_but_the_other_gateway_reaches_its_port(lab: Lab) -> None:
         stranger.send(b"\0" * 64)
         with pytest.raises(TimeoutError):  # a closed port would be answered
             stranger.recv(64)
-    assert shown_of(passive, "conntrack")["state"] == "running"
+    assert service_status(passive, "conntrack")["state"] == "running"
 
 
 def test_the_passive_gateway_reaches_the_outside_through_the_active_one(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
-    assert within(15, lambda: shown_of(passive, "passive_internet").get("state") == "reachable")
-    assert shown_of(passive, "passive_internet")["through_peer"]
+    assert within(15, lambda: service_status(passive, "passive_internet").get("state") == "reachable")
+    assert service_status(passive, "passive_internet")["through_peer"]
     assert within(3, lambda: seen_from_outside(passive, lab) == lab.wan_ip)
-    assert shown_of(active, "passive_internet")["state"] == "lending"
+    assert service_status(active, "passive_internet")["state"] == "lending"
 
 
 def test_guests_cannot_use_the_passive_gateways_internet_route(lab: Lab) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication.server_proofs import commits_wait, server_is_fit
+from flask_hsmx_cluster.replication.server_proofs import prove_server_ready, prove_synchronous_commits
 from sample_app.lab import Gateway, wait_for_roles
 
 from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers, wait_until
@@ -16,8 +16,8 @@ def proven(active: Gateway, passive: Gateway) -> bool:
     active_data, passive_data = (gateway.call("status")["data"] for gateway in (active, passive))
     return (
         active_data["synchronous"]
-        and commits_wait(active_data.get("commit", {})).holds
-        and server_is_fit(passive_data.get("audit", {}), passive_data.get("commit", {})).holds
+        and prove_synchronous_commits(active_data.get("commit", {})).holds
+        and prove_server_ready(passive_data.get("audit", {}), passive_data.get("commit", {})).holds
     )
 
 

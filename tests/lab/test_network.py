@@ -11,9 +11,9 @@ from ipaddress import ip_address, ip_interface
 import pytest
 
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
 from flask_hsmx_cluster.linux.diversions import may_divert
-from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.linux.frame_builder import FrameRequest, build_frames
 from flask_hsmx_cluster.linux.netlink import MonitorSocket, RequestSocket
 from flask_hsmx_cluster.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
 from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
@@ -45,7 +45,7 @@ def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
 
 def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60) -> AddressLease:
     wanted = [ip_interface(f"{V4}/24"), ip_interface(f"{V6}/64")]
-    return AddressLease(requests, [placed(address, ports["lan0"]) for address in wanted], lease_s)
+    return AddressLease(requests, [place_on_port(address, ports["lan0"]) for address in wanted], lease_s)
 
 
 @contextmanager
@@ -85,9 +85,9 @@ def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab
 
 def test_a_shared_address_is_a_host_address_beside_an_own_one(lab: Lab) -> None:
     with inside(lab.a) as (_requests, ports):
-        assert str(placed(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
-        assert str(placed(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
-        assert str(placed(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
+        assert str(place_on_port(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
+        assert str(place_on_port(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
+        assert str(place_on_port(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
 
 
 def test_releasing_twice_is_no_failure(lab: Lab) -> None:
@@ -104,13 +104,16 @@ def test_adding_an_address_to_a_missing_port_reports_the_port(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         with pytest.raises(NetworkError, match="device does not exist"):
-            AddressLease(requests, [placed(ip_interface(f"{V4}/24"), ghost)], 2).hold()
+            AddressLease(requests, [place_on_port(ip_interface(f"{V4}/24"), ghost)], 2).hold()
 
 
 def test_a_missing_port_does_not_block_the_other_addresses(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
-        wanted = [placed(ip_interface("192.0.2.1/24"), ghost), placed(ip_interface(f"{V4}/24"), ports["lan0"])]
+        wanted = [
+            place_on_port(ip_interface("192.0.2.1/24"), ghost),
+            place_on_port(ip_interface(f"{V4}/24"), ports["lan0"]),
+        ]
         lease = AddressLease(requests, wanted, 2)
         lease.hold()
         assert lab.a.holds(V4)
@@ -261,14 +264,14 @@ def test_a_lease_renewal_produces_no_netlink_event_for_its_own_process(lab: Lab)
     with inside(lab.a) as (requests, ports):
         monitor = MonitorSocket()
         lease = lease_of(requests, ports)
-        monitor.hear_additions(False)
+        monitor.watch_added_addresses(False)
         lease.hold()
         lease.renew()
         lease.release()
         kinds = [kind for kind, _sequence, _body in monitor.receive()]
         assert 20 not in kinds and kinds.count(21) >= 2, "what is taken away is heard all the same"
-        monitor.hear_additions(True)
-        monitor.hear_additions(True)
+        monitor.watch_added_addresses(True)
+        monitor.watch_added_addresses(True)
         lease.hold()
         assert 20 in [kind for kind, _sequence, _body in monitor.receive()]
         lease.release()

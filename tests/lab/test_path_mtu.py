@@ -15,7 +15,7 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import ends
 from sample_app.lab.sshd import PROGRAM
 from sample_app.machines import APP
-from tests.bench.connections import connections_told, pair_with_wan, shown_of
+from tests.bench.connections import pair_with_wan, service_status, wait_for_conntrack_sync
 
 from .hotel import alarms, connect, in_order, needs_postgres, sell, vouchers, wait_until
 from .test_files import put, tree
@@ -159,8 +159,8 @@ def test_guests_connections_go_around_a_black_hole() -> None:
         def known() -> bool:
             for port in range(20_000, 20_500):
                 guest.sendto(b"hello", (lab.outside, port))
-            return bool(shown_of(lab.b, "conntrack")["entries"].get("peer", 0) >= 500)
+            return bool(service_status(lab.b, "conntrack")["entries"].get("peer", 0) >= 500)
 
-        connections_told(lab)
+        wait_for_conntrack_sync(lab)
         with dropping(lab, "meta length > 600", *BOTH_WAYS):
-            wait_until(known, lambda: str(shown_of(lab.b, "conntrack")))
+            wait_until(known, lambda: str(service_status(lab.b, "conntrack")))

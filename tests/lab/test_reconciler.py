@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.heartbeat.devices import mac_of, ports_now
 from flask_hsmx_cluster.heartbeat.reconciler import Reconciler
-from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
 from flask_hsmx_cluster.linux.netlink import KernelRoute, RequestSocket
 from flask_hsmx_cluster.linux.ping import EchoRequest, EchoSocket
 from flask_hsmx_cluster.linux.ports import prepare_port
@@ -34,7 +34,7 @@ class Machine:
 
     def share(self, address, *aliases):
         self.port = next(port for port in ports_now() if port.name == "guests")
-        shared = [placed(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
+        shared = [place_on_port(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
         self.lease = AddressLease(self.requests, shared, 600)
         writer = SimpleNamespace(record=lambda *event: self.events.append(event))
         self.reconciler = Reconciler(self.requests, self.lease, writer)
@@ -93,10 +93,10 @@ def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None
 def test_a_duplicate_address_that_keeps_returning_raises_an_alarm(machine: Machine) -> None:
     machine.share("192.0.2.1/24")
     for now in range(3):
-        assert not machine.reconciler.lasting_stray(now)
+        assert not machine.reconciler.persistent_stray(now)
         machine.ip("addr add 192.0.2.1/16 dev guests")
         machine.reconciler.run(False, now)
-    assert (machine.reconciler.lasting_stray(3), machine.reconciler.lasting_stray(60)) == ("192.0.2.1/16", "")
+    assert (machine.reconciler.persistent_stray(3), machine.reconciler.persistent_stray(60)) == ("192.0.2.1/16", "")
 
 
 @pytest.mark.parametrize(("length", "alias_length"), [(24, 24), (32, 32), (24, 28), (28, 24)])

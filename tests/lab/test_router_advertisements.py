@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.router_advertiser import FIRST_INTERVAL_S
+from flask_hsmx_cluster.heartbeat.router_advertiser import INITIAL_INTERVAL_S
 from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, virtual_link_local
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
@@ -130,7 +130,7 @@ def test_a_gateway_without_the_address_cannot_advertise(lab: Lab) -> None:
 
 def test_a_router_solicitation_is_answered_and_a_foreign_router_reported(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    wait_until(lambda: status(active)["last_s"] > FIRST_INTERVAL_S + 1)  # from now on nothing comes by itself
+    wait_until(lambda: status(active)["last_s"] > INITIAL_INTERVAL_S + 1)  # from now on nothing comes by itself
     lab.client.run("ip", "-6", "route", "del", "default")
     (port,) = json.loads(lab.client.run("ip", "-6", "-j", "addr", "show", "dev", "lan1", "scope", "link"))
     own = next(IPv6Address(entry["local"]) for entry in port["addr_info"] if "local" in entry)

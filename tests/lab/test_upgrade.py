@@ -16,9 +16,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.pppoe.config import Connection
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 

@@ -9,9 +9,9 @@ from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import lease_of
+from flask_hsmx_cluster.heartbeat.devices import create_lease
 from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
+from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
 from flask_hsmx_cluster.linux.netlink import RequestSocket
 from flask_hsmx_cluster.linux.ports import prepare_port, read_ports
 from flask_hsmx_cluster.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
@@ -43,7 +43,7 @@ def test_the_device_is_up_only_while_the_address_is_held() -> None:
         prepare_port("lan0")
         device = ensure_device(requests, ports["lan0"], mac)
         assert ensure_device(requests, ports["lan0"], mac).index == device.index
-        lease = AddressLease(requests, [placed(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 600)
+        lease = AddressLease(requests, [place_on_port(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 600)
         assert "UP" not in link(lab.a, device.name)["flags"]  # type: ignore[operator]
         lease.hold()
         assert "UP" in link(lab.a, device.name)["flags"]  # type: ignore[operator]
@@ -75,7 +75,7 @@ def test_a_route_goes_by_the_device_that_has_the_routers_network() -> None:
         requests = RequestSocket()
         ports = {port.name: port for port in read_ports(requests)}
         device = ensure_device(requests, ports["lan0"], virtual_mac("cluster", "lan0"))
-        lease = lease_of(Membership("a" * 32, settings, 1, ()), requests, ports, {"lan0": device})
+        lease = create_lease(Membership("a" * 32, settings, 1, ()), requests, ports, {"lan0": device})
         lease.hold()
         lease.renew()
         assert lease.route_problem == ""

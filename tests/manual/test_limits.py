@@ -10,7 +10,9 @@ from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.agent.store import background_writer
 from flask_hsmx_cluster.agent.store import store as store_store
 from flask_hsmx_cluster.arbiter import etcd
-from flask_hsmx_cluster.arbiter.config import MOST_ENDPOINTS
+from flask_hsmx_cluster.arbiter.config import MAX_ENDPOINTS
+from flask_hsmx_cluster.core.settings import notify as notify_config
+from flask_hsmx_cluster.core.settings import pppoe as pppoe_config
 from flask_hsmx_cluster.decision import evidence
 from flask_hsmx_cluster.files import config as files_config
 from flask_hsmx_cluster.files import dry_run, state_files
@@ -20,11 +22,9 @@ from flask_hsmx_cluster.linux import packet_socket, router_advertisement
 from flask_hsmx_cluster.networks import alias_import
 from flask_hsmx_cluster.networks import config as networks_config
 from flask_hsmx_cluster.notify import __main__ as sending
-from flask_hsmx_cluster.notify import config as notify_config
 from flask_hsmx_cluster.notify import delivery, message, policy, sender, webhook
 from flask_hsmx_cluster.notify import manager as notify_manager
 from flask_hsmx_cluster.peer import pairing, rpc
-from flask_hsmx_cluster.pppoe import config as pppoe_config
 from flask_hsmx_cluster.preflight import checks, ports
 from flask_hsmx_cluster.renewal import __main__ as looking
 from flask_hsmx_cluster.renewal import certificate, probe
@@ -50,7 +50,10 @@ MI = 1024 * 1024
         ),
         ("ARP", f"{packet_socket.FRAMES_PER_TURN} per turn"),
         ("Neighbours", f"2 × {evidence.KEPT} per"),
-        ("Router messages", f"{router_advertisement.MESSAGES_PER_TURN} per turn, {router_advertiser.OTHERS_KEPT} "),
+        (
+            "Router messages",
+            f"{router_advertisement.MESSAGES_PER_TURN} per turn, {router_advertiser.MAX_OTHER_ROUTERS} ",
+        ),
         (
             "`/pair`",
             f"{control.MAX_MESSAGE // KI} KiB, {control_server.RATE_PER_S:.0f} a second "
@@ -58,25 +61,25 @@ MI = 1024 * 1024
         ),
         ("Replay protection", f"{rpc.MAX_REMEMBERED} requests"),
         ("Pairing", f"{pairing.LIFETIME_S // 60} minutes, {pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} "),
-        ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MOST_ENDPOINTS} members"),
+        ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MAX_ENDPOINTS} members"),
         (
             "Notification answers",
-            f"{webhook.ANSWER_READ} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.STEP_S:.0f} s to "
-            f"connect, {delivery.ANSWER_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.EARLIER_S:.0f} s in total "
-            f"(tests {delivery.ALL_S} s), {sending.MEMORY // MI} MiB",
+            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.SOCKET_TIMEOUT_S:.0f} s to "
+            f"connect, {delivery.REPLY_TIMEOUT_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.TIMEOUT_MARGIN_S:.0f} s in total "
+            f"(tests {delivery.TOTAL_TIMEOUT_S} s), {sending.MAX_MEMORY_BYTES // MI} MiB",
         ),
         (
             "HTTPS certificates",
             f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters, "
-            f"{probe.STEP_S:.0f} s per step, {looking.ALL_S} s in total, {looking.MEMORY // MI} ",
+            f"{probe.SOCKET_TIMEOUT_S:.0f} s per step, {looking.TOTAL_TIMEOUT_S} s in total, {looking.MAX_MEMORY_BYTES // MI} ",
         ),
         ("`/health`", f"every {monitoring.FRESH_S} s"),
         ("Settings revision", f"{revisions.MAX_LINEAGE} ancestors"),
         (
             "News",
-            f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_REPORTED} alarms, "
-            f"{message.LONGEST} characters "
-            f"each, {notify_manager.MAX_TAKEN} ids",
+            f"{notify_manager.MAX_EVENTS} events, {notify_manager.MAX_REPORTED_ALARMS} alarms, "
+            f"{message.MAX_TEXT_LENGTH} characters "
+            f"each, {notify_manager.MAX_RECEIVED_IDS} ids",
         ),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
         ("Interfaces", f"{checks.MAX_PORTS}, with {checks.MAX_ADDRESSES} addresses"),
@@ -113,13 +116,13 @@ MI = 1024 * 1024
         (
             "Notifications",
             f"{notify_config.MAX_TARGETS} targets with {notify_config.MAX_RECIPIENTS} recipients, "
-            f"{policy.MAX_WAITING} queued per target, {notify_manager.MAX_SENDING} sent",
+            f"{policy.MAX_WAITING} queued per target, {notify_manager.MAX_SENDERS} sent",
         ),
         ("Event log", f"{models.MAX_EVENTS}, with {store_store.MAX_TEXT} characters and {store_store.MAX_EVIDENCE} "),
         ("Retired keys", f" {store_store.MAX_RETIRED_KEYS} "),
         ("Revisions", f"last {store_store.MAX_REVISIONS} "),
         ("Pending disk writes", f" {background_writer.MAX_WAITING},"),
-        ("Archived files", f"{state_files.MAX_ASIDES} sets"),
+        ("Archived files", f"{state_files.MAX_ARCHIVES} sets"),
     ],
 )
 def test_documented_limits_match_the_code(row: str, says: str) -> None:

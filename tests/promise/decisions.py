@@ -47,14 +47,14 @@ decision code.
 
 def sums() -> str:
     rows = []
-    for promise in words.promises(SHARED):
+    for promise in words.list_guarantees(SHARED):
         for what, parts, total in (
             ("outage", promise.bound.none, promise.bound.none_s),
             ("split-brain", promise.bound.two, promise.bound.two_s),
         ):
             if parts and total != NEVER:
                 steps = " + ".join(f"{step.name} {in_ms(step)}" for step in parts)
-                rows.append([promise.title, what, steps, words.at_most(total)])
+                rows.append([promise.title, what, steps, words.format_bound(total)])
     return table(["fault", "bound", "steps", "sum"], rows)
 
 

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 from flask_hsmx_cluster.decision.bounds import (
     Site,
+    addresses_gone_after_s,
     last_probe_timeout_s,
     message,
     probing_s,
-    relieved_s,
     silence,
     unanswered,
 )
@@ -107,7 +107,7 @@ def agent_dead(site: Site, top: int) -> Panel:
     timing = site.timing
     suspects = silence(site).seconds
     lease = timing.lease_s
-    late = relieved_s(timing)
+    late = addresses_gone_after_s(timing)
     claims = late + unanswered(site).seconds + message(site).seconds
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
     panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")

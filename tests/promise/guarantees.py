@@ -146,8 +146,8 @@ Both gateways can still serve in these cases:
 
 def difference(usual: Bound, slower: Bound) -> str:
     """Return what slower heartbeats change."""
-    none = words.at_most(slower.none_s) if slower.none_s != usual.none_s else ""
-    two = f"split-brain {words.at_most(slower.two_s)}" if slower.two_s != usual.two_s else ""
+    none = words.format_bound(slower.none_s) if slower.none_s != usual.none_s else ""
+    two = f"split-brain {words.format_bound(slower.two_s)}" if slower.two_s != usual.two_s else ""
     return ", ".join(filter(None, (none, two))) or ANY
 
 
@@ -159,7 +159,7 @@ def bounds() -> str:
             promise.two,
             *(difference(promise.bound, bound(Fault(promise.fault), Site(timing))) for timing in SLOWER.values()),
         ]
-        for promise in words.promises(Site(Timing()))
+        for promise in words.list_guarantees(Site(Timing()))
     ]
     return table(["fault", "longest outage", "longest split-brain", *SLOWER], rows)
 
@@ -167,5 +167,5 @@ def bounds() -> str:
 def page() -> str:
     site = Site(Timing())
     assumptions = ASSUMPTIONS.format(message=f"{site.message_s * 1000:.0f}", late=f"{site.late_s * 1000:.0f}")
-    conditions = "".join(f"- {each}\n" for each in words.conditions(site))
+    conditions = "".join(f"- {each}\n" for each in words.list_conditions(site))
     return generated(HEAD, bounds(), "The times assume:", conditions + assumptions, LIMITS)

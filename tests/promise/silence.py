@@ -21,7 +21,7 @@ from flask_hsmx_cluster.decision.model import (
     grace_s,
 )
 from flask_hsmx_cluster.decision.passive import HOLD_LOOKBACK_S, LeaseWait, ProbeRound
-from flask_hsmx_cluster.text.promise import at_most
+from flask_hsmx_cluster.text.promise import format_bound
 
 from .cores import (
     ADDRESS,
@@ -226,7 +226,7 @@ def patience(end: str, settings: str, stood_still_s: float) -> str:
     for ms in range(3000):
         core.wake(last + ms / 1000)
         if core.role is Role.ACTIVE:
-            return f"**takes over** after {at_most(ms / 1000)}"
+            return f"**takes over** after {format_bound(ms / 1000)}"
     return "waits"
 
 

@@ -36,7 +36,7 @@ def wait_until(happened: Callable[[], object]) -> None:
         time.sleep(0.005)
 
 
-class Side:
+class GatewayDatabase:
     """A gateway whose database is ready to be active or passive; it is neither yet.
 
     :param tables: SQL that makes the host's tables.
@@ -87,7 +87,7 @@ class Side:
         timelines.assign_incarnation(self.connection, self.node_id)
         return fork
 
-    def follow(self, active: Side, role: str = FOLLOWER) -> None:
+    def follow(self, active: GatewayDatabase, role: str = FOLLOWER) -> None:
         """Subscribe to the other gateway, and wait until both streams run.
 
         :param role: as whom; the cluster's own is let in by no rule of a server that was set up for a cluster.
@@ -107,21 +107,21 @@ class Side:
 
     def be_synchronous(self) -> None:
         """Let commits wait for the other gateway."""
-        commit_mode.set_name(self.connection, SUBSCRIPTION)
+        commit_mode.set_standby_name(self.connection, SUBSCRIPTION)
         wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
 
-    def tend_active(self) -> None:
+    def maintain_active(self) -> None:
         """Do once what the agent does every second while this gateway is active."""
         promotion.complete_promotion(self.connection, self.scope, self.peer_id)
         self.sequences.publish_positions(self.connection)
 
-    def tend_passive(self) -> None:
+    def maintain_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
         promotion.warm_up(self.promoter, self.sequences)
         subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
         subscriptions.streams(self.connection)
 
-    def wait_for(self, active: Side) -> None:
+    def wait_for(self, active: GatewayDatabase) -> None:
         """Wait until everything that the active one has written is applied here."""
         if not promotion.wait_for_confirmation(active.connection, active.slot, TIMEOUT_S):
             raise TimeoutError("not confirmed")

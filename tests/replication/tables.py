@@ -11,7 +11,7 @@ import psycopg
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, Side
+from .side import NODE_IDS, GatewayDatabase
 
 SEQUENCES = 60
 NUMBERED = [f"n{number}" for number in range(SEQUENCES)]
@@ -43,10 +43,10 @@ CREATE TABLE mirror (id int PRIMARY KEY, own text, peer text);
 
 
 @contextmanager
-def two_gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def two_gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in zip((pair.a, pair.b), NODE_IDS, reversed(NODE_IDS), strict=True)
     )
     yield a, b
@@ -54,14 +54,14 @@ def two_gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def client(gateway: Side, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
+def client(gateway: GatewayDatabase, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
     """Connect as the host's firmware does: a plain user, who owns the tables."""
     return gateway.server.connect(user=OWNER, **parameters)
 
 
-def rows(gateway: Side, query: str) -> list[tuple[Any, ...]]:
+def rows(gateway: GatewayDatabase, query: str) -> list[tuple[Any, ...]]:
     return gateway.connection.execute(query.encode()).fetchall()
 
 
-def contents(gateway: Side) -> dict[str, list[tuple[Any, ...]]]:
+def contents(gateway: GatewayDatabase) -> dict[str, list[tuple[Any, ...]]]:
     return {name: rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}

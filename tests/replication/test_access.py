@@ -51,7 +51,7 @@ def test_peer_role_logs_in_with_tls_from_its_address(
         assert connection.execute("IDENTIFY_SYSTEM").fetchone() is not None
 
 
-def test_nothing_is_looked_for_in_a_home(
+def test_certificates_in_the_home_directory_are_ignored(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A service's home may be closed to it, or hold certificates of the host's."""
@@ -75,7 +75,7 @@ def test_fast_keepalives_are_set_on_connections_to_the_peer(
     assert idle + every * times < 10
 
 
-def test_nobody_else_comes_in_as_the_peer(
+def test_peer_role_is_refused_from_other_clients(
     ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path
 ) -> None:
     rejected = "pg_hba.conf rejects"

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.replication.names import APPLY_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import DATABASE, OWNER, Pair
-from .side import NODE_IDS, Side, wait_until
+from .side import NODE_IDS, GatewayDatabase, wait_until
 
 SCOPE = Scope(
     (
@@ -40,10 +40,10 @@ CREATE TRIGGER who BEFORE INSERT ON hotel.point FOR EACH ROW EXECUTE FUNCTION ho
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """An active database, and one that follows it."""
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in zip((pair.a, pair.b), NODE_IDS, reversed(NODE_IDS), strict=True)
     )
     a.promote(1)
@@ -55,7 +55,7 @@ def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def test_every_kind_of_change_is_applied(gateways: tuple[Side, Side]) -> None:
+def test_every_kind_of_change_is_applied(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = gateways
     with a.server.connect(user=OWNER) as connection:
         connection.execute("""
@@ -74,7 +74,7 @@ def test_every_kind_of_change_is_applied(gateways: tuple[Side, Side]) -> None:
     assert b.connection.execute("SELECT id FROM hotel.stay").fetchall() == []
 
 
-def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[Side, Side]) -> None:
+def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = gateways
     for (limit,) in b.connection.execute(
         "SELECT name FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')"
@@ -93,7 +93,7 @@ def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[Side, Side]) ->
     assert fetch_one(b.connection, worker, SUBSCRIPTION) == before
 
 
-def test_who_applies_may_do_nothing_else(gateways: tuple[Side, Side]) -> None:
+def test_apply_role_has_no_other_privileges(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     _, b = gateways
     rows = b.connection.execute("""
         SELECT subowner::regrole::text, rolsuper, rolcreaterole, rolreplication

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication import checks, schema, subscriptions, table_
 from flask_hsmx_cluster.replication.catalog import SchemaMismatch, published_tables
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.preflight import DatabaseFacts
+from flask_hsmx_cluster.replication.preflight import SurveyedDatabase
 from flask_hsmx_cluster.replication.prepare import make_roles
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.requirements import survey
@@ -265,7 +265,7 @@ def parts(pair: Pair) -> Iterator[Gateway]:
 PARTS = Scope((TableScope("public", "part", "shared"),))
 
 
-def test_a_new_partition_has_no_guard_until_it_is_armed(parts: Gateway) -> None:
+def test_new_partition_is_unfenced_until_the_fence_is_armed(parts: Gateway) -> None:
     result = run_checks(parts, PARTS)
     assert (result.renew, result.done) == (False, [])
     assert keys(result.findings) <= {"database_disk"}
@@ -338,7 +338,7 @@ def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.Monkey
 
 
 def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) -> None:
-    a, b = (DatabaseFacts.from_dict(survey(gateway.connection, MORE, [])) for gateway in (gateways.a, gateways.b))
+    a, b = (SurveyedDatabase.from_dict(survey(gateway.connection, MORE, [])) for gateway in (gateways.a, gateways.b))
     assert a.system.isdigit()
     assert a.version == b.version >= 150000
     assert a.tables == b.tables
@@ -348,7 +348,7 @@ def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) ->
     finding_keys = keys(list(a.findings))
     assert {"table_missing", "database_setting", "database_access"} <= finding_keys, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
-    changed = DatabaseFacts.from_dict(survey(gateways.b.connection, MORE, []))
+    changed = SurveyedDatabase.from_dict(survey(gateways.b.connection, MORE, []))
     assert [name for name in changed.tables if changed.tables[name] != b.tables[name]] == ["public.voucher"]
 
 

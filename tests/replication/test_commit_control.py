@@ -20,7 +20,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import Pair
-from .side import NODE_IDS, TIMEOUT_S, Side, wait_until
+from .side import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
 from .test_worker import replicator_of
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
@@ -31,8 +31,8 @@ TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 class Site:
     """Two databases, the active one's replicator, and what its test commits showed."""
 
-    active: Side
-    passive: Side
+    active: GatewayDatabase
+    passive: GatewayDatabase
     replicator: Replicator
     reports: list[bool]
 
@@ -54,7 +54,7 @@ class Site:
 class Sale(threading.Thread):
     """A commit of the host that is under way."""
 
-    def __init__(self, gateway: Side, number: int) -> None:
+    def __init__(self, gateway: GatewayDatabase, number: int) -> None:
         super().__init__(daemon=True)
         self._side = gateway
         self._assign_incarnation = number
@@ -81,8 +81,8 @@ class Sale(threading.Thread):
 
 @pytest.fixture
 def site(pair: Pair) -> Iterator[Site]:
-    active = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    passive = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    active = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    passive = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     active.promote(1)
     passive.follow(active)
     site = Site(active, passive, replicator_of(active), [])
@@ -96,7 +96,7 @@ def site(pair: Pair) -> Iterator[Site]:
 
 
 @contextmanager
-def busy_checkpointer(gateway: Side) -> Iterator[None]:
+def busy_checkpointer(gateway: GatewayDatabase) -> Iterator[None]:
     pid = fetch_one(gateway.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
     os.kill(pid, signal.SIGSTOP)
     try:
@@ -106,7 +106,7 @@ def busy_checkpointer(gateway: Side) -> Iterator[None]:
 
 
 @contextmanager
-def syntax_error(gateway: Side) -> Iterator[None]:
+def syntax_error(gateway: GatewayDatabase) -> Iterator[None]:
     path = gateway.server.data / "postgresql.conf"
     original = path.read_text()
     path.write_text(f"{original}work_mem = = 8MB\n")
@@ -117,7 +117,7 @@ def syntax_error(gateway: Side) -> Iterator[None]:
 
 
 @contextmanager
-def unwritable_settings(gateway: Side) -> Iterator[None]:
+def unwritable_settings(gateway: GatewayDatabase) -> Iterator[None]:
     path = gateway.server.data / "postgresql.auto.conf"
     path.chmod(0o400)
     try:
@@ -126,7 +126,7 @@ def unwritable_settings(gateway: Side) -> Iterator[None]:
         path.chmod(0o600)
 
 
-Obstacle = Callable[[Side], AbstractContextManager[None]]
+Obstacle = Callable[[GatewayDatabase], AbstractContextManager[None]]
 OBSTACLES = [
     busy_checkpointer,
     pytest.param(syntax_error, marks=pytest.mark.thorough),

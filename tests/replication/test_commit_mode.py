@@ -17,16 +17,16 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from tests.bench.writers import Writers
 
 from .conftest import Pair
-from .side import NODE_IDS, Side, wait_until
+from .side import NODE_IDS, GatewayDatabase, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     tables = "CREATE TABLE voucher (id integer PRIMARY KEY)"
     a, b = (
-        Side(server, own, other, SCOPE, tables)
+        GatewayDatabase(server, own, other, SCOPE, tables)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
     )
     a.promote(1)
@@ -36,20 +36,22 @@ def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def flushes(gateway: Side) -> str:
+def flushes(gateway: GatewayDatabase) -> str:
     return str(
         fetch_one(gateway.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION)
     )
 
 
-def flush_control_of(passive: Side, active: Side) -> FlushControl:
+def flush_control_of(passive: GatewayDatabase, active: GatewayDatabase) -> FlushControl:
     slots = [subscriptions.slot_of(SUBSCRIPTION, passive.node_id)]
     return FlushControl(
         lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: active.node_id
     )
 
 
-def test_apply_worker_flushes_only_while_commits_are_synchronous(gateways: tuple[Side, Side]) -> None:
+def test_apply_worker_flushes_only_while_commits_are_synchronous(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = gateways
     flush_control_of(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
@@ -59,13 +61,13 @@ def test_apply_worker_flushes_only_while_commits_are_synchronous(gateways: tuple
     a.connection.execute("SET synchronous_commit = on")
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 1
-    commit_mode.set_name(a.connection, "")
+    commit_mode.set_standby_name(a.connection, "")
     wait_until(lambda: flushes(b) == "off")
     assert subscriptions.streams(b.connection)[0].worker_pid == worker, "the worker goes on"
 
 
 def test_flush_control_is_notified_when_commits_become_synchronous(
-    gateways: tuple[Side, Side], monkeypatch: pytest.MonkeyPatch
+    gateways: tuple[GatewayDatabase, GatewayDatabase], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """In an asynchronous pair it asked twenty times a second whether they had."""
     a, b = gateways
@@ -76,7 +78,9 @@ def test_flush_control_is_notified_when_commits_become_synchronous(
     wait_until(lambda: flushes(b) == "on")
 
 
-def test_flush_control_ends_with_the_subscription_and_can_be_restarted(gateways: tuple[Side, Side]) -> None:
+def test_flush_control_ends_with_the_subscription_and_can_be_restarted(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = gateways
     control = flush_control_of(b, a)
     control.ensure_running()
@@ -88,7 +92,7 @@ def test_flush_control_ends_with_the_subscription_and_can_be_restarted(gateways:
     assert fetch_one(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", "a promotion is not held up"
 
 
-def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[Side, Side]) -> None:
+def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """Its worker tried for ever, and the gateway was taken for one that follows."""
     a, b = gateways
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
@@ -99,7 +103,9 @@ def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[Side, 
     wait_until(lambda: not subscriptions.streams(b.connection)[0].enabled)
 
 
-def test_returning_follower_catches_up_under_continuous_writes(gateways: tuple[Side, Side]) -> None:
+def test_returning_follower_catches_up_under_continuous_writes(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """Four clients without a pause are faster than one worker that flushes each commit: it never caught up."""
     a, b = gateways
     replicator = Replicator()
@@ -126,7 +132,7 @@ def test_returning_follower_catches_up_under_continuous_writes(gateways: tuple[S
     replicator.close()
 
 
-def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[Side, Side]) -> None:
+def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """Asynchronous by configuration: with clients that never paused, no operator's hand-over was ever accepted."""
     a, b = gateways
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 from tests.bench.writers import Writers
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, Side, boot_time_s, wait_until
+from .side import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
 from .tables import client, rows
 
 SCOPE = Scope(
@@ -53,9 +53,9 @@ SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' A
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
     )
     yield a, b
@@ -64,13 +64,13 @@ def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
 
 
 @pytest.fixture
-def active(gateways: tuple[Side, Side]) -> Side:
+def active(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> GatewayDatabase:
     gateways[0].promote(1)
     gateways[0].connection.execute("INSERT INTO t (id, v) VALUES (0, 'before')")
     return gateways[0]
 
 
-def replicator_of(gateway: Side, synchronous: bool = True) -> Replicator:
+def replicator_of(gateway: GatewayDatabase, synchronous: bool = True) -> Replicator:
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, (), 0, "", "", "1234", "", "")
     replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous)
@@ -89,14 +89,14 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
     return False
 
 
-def be_slow(gateway: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
+def be_slow(gateway: GatewayDatabase, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
     write_fence.throttle(gateway.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
 
 
-def test_shared_writes_are_delayed_while_the_throttle_is_set(active: Side) -> None:
+def test_shared_writes_are_delayed_while_the_throttle_is_set(active: GatewayDatabase) -> None:
     statements = (
         "INSERT INTO t (v) VALUES ('x')",
         "UPDATE t SET v = 'y'",
@@ -116,7 +116,7 @@ def test_shared_writes_are_delayed_while_the_throttle_is_set(active: Side) -> No
             connection.execute(each.encode())
 
 
-def test_reads_and_local_writes_are_not_delayed(active: Side) -> None:
+def test_reads_and_local_writes_are_not_delayed(active: GatewayDatabase) -> None:
     be_slow(active)
     with client(active) as connection:
         for statement in (
@@ -128,7 +128,7 @@ def test_reads_and_local_writes_are_not_delayed(active: Side) -> None:
             connection.execute(statement.encode())
 
 
-def test_transaction_is_delayed_once_before_its_first_write(active: Side) -> None:
+def test_transaction_is_delayed_once_before_its_first_write(active: GatewayDatabase) -> None:
     with client(active, autocommit=False) as late:
         late.execute("UPDATE t SET v = 'one'")
         be_slow(active)
@@ -137,7 +137,7 @@ def test_transaction_is_delayed_once_before_its_first_write(active: Side) -> Non
     assert rows(active, "SELECT v FROM t") == [("two",)]
 
 
-def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
+def test_a_row_is_not_locked_while_its_writer_is_slowed(active: GatewayDatabase) -> None:
     """Else whoever writes the same row would wait for all that come before him."""
     be_slow(active)
     with client(active) as slow, ThreadPoolExecutor(1) as clients, client(active, autocommit=False) as other:
@@ -152,7 +152,7 @@ def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
 # How it ends ---------------------------------------------------------------------------------------------------------
 
 
-def test_throttle_expires_unless_renewed(active: Side) -> None:
+def test_throttle_expires_unless_renewed(active: GatewayDatabase) -> None:
     """The process that looks was killed, or its connection hangs."""
     be_slow(active, for_s=0.5)
     with client(active) as connection:
@@ -160,7 +160,7 @@ def test_throttle_expires_unless_renewed(active: Side) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
-def test_throttle_ends_with_the_term(active: Side) -> None:
+def test_throttle_ends_with_the_term(active: GatewayDatabase) -> None:
     be_slow(active, for_s=1e9)
     write_fence.revoke(active.connection)
     with client(active) as connection:
@@ -173,7 +173,7 @@ def test_throttle_ends_with_the_term(active: Side) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
 
 
-def test_delayed_writer_is_refused_after_a_demotion(active: Side) -> None:
+def test_delayed_writer_is_refused_after_a_demotion(active: GatewayDatabase) -> None:
     be_slow(active, 2000)
     with client(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
@@ -183,7 +183,7 @@ def test_delayed_writer_is_refused_after_a_demotion(active: Side) -> None:
     assert rows(active, "SELECT v FROM t") == [("before",)]
 
 
-def test_delayed_transaction_cannot_commit_after_the_lease(active: Side) -> None:
+def test_delayed_transaction_cannot_commit_after_the_lease(active: GatewayDatabase) -> None:
     be_slow(active, 1)
     with client(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
@@ -192,7 +192,7 @@ def test_delayed_transaction_cannot_commit_after_the_lease(active: Side) -> None
             late.commit()
 
 
-def test_lease_from_a_version_without_the_throttle_stays_valid(active: Side) -> None:
+def test_lease_from_a_version_without_the_throttle_stays_valid(active: GatewayDatabase) -> None:
     """The firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
@@ -210,7 +210,9 @@ def test_lease_from_a_version_without_the_throttle_stays_valid(active: Side) -> 
 # When it comes -------------------------------------------------------------------------------------------------------
 
 
-def test_slow_follower_catches_up_under_continuous_writes(gateways: tuple[Side, Side], active: Side) -> None:
+def test_slow_follower_catches_up_under_continuous_writes(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
+) -> None:
     """It fell behind for as long as they wrote, and no commit ever waited for it."""
     passive = gateways[1]
     passive.follow(active)
@@ -244,7 +246,9 @@ def test_slow_follower_catches_up_under_continuous_writes(gateways: tuple[Side, 
     replicator.close()
 
 
-def test_asynchronous_configuration_is_never_throttled(gateways: tuple[Side, Side], active: Side) -> None:
+def test_asynchronous_configuration_is_never_throttled(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
+) -> None:
     passive = gateways[1]
     passive.follow(active)
     replicators = {synchronous: replicator_of(active, synchronous) for synchronous in (True, False)}

@@ -295,14 +295,14 @@ def test_rows_that_violate_unvalidated_checks_replicate_in_a_hardened_database(h
 def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: str) -> None:
     gateways = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
     subscriptions.forget_subscriptions(gateways.b.connection)
-    commit_mode.set_name(gateways.a.connection, SUBSCRIPTION)
+    commit_mode.set_standby_name(gateways.a.connection, SUBSCRIPTION)
     wait_for(lambda: gateways.app(gateways.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
     gateways.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
     gateways.app(gateways.a, "INSERT INTO own VALUES (1)")
     writer = threading.Thread(target=gateways.app, args=(gateways.a, "INSERT INTO t DEFAULT VALUES"))
     writer.start()
     wait_for(lambda: gateways.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
-    commit_mode.set_name(gateways.a.connection, "")
+    commit_mode.set_standby_name(gateways.a.connection, "")
     writer.join()
 
 

@@ -14,32 +14,32 @@ from flask_hsmx_cluster.replication.names import PEER_ROLE
 from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from .conftest import Pair
-from .side import NODE_IDS, Side
+from .side import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "log", "bulk")))
 TABLES = "CREATE TABLE voucher (id integer PRIMARY KEY, code text); CREATE TABLE log (id integer PRIMARY KEY)"
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
     )
     a.promote(1)
     b.follow(a, PEER_ROLE)
     a.be_synchronous()
     yield a, b
-    commit_mode.set_name(a.connection, "")
+    commit_mode.set_standby_name(a.connection, "")
     a.close()
     b.close()
 
 
-def rows(gateway: Side, table: str) -> int:
+def rows(gateway: GatewayDatabase, table: str) -> int:
     return int(fetch_one(gateway.connection, f"SELECT count(*) FROM {table}"))
 
 
-def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[Side, Side]) -> None:
+def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = gateways
     a.connection.execute("INSERT INTO voucher VALUES (1, 'gone')")
     a.connection.execute("TRUNCATE voucher, log")
@@ -53,10 +53,10 @@ def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[Side
     assert rows(b, "voucher") == 500_001
 
 
-def test_long_apply_does_not_time_out_the_connection(gateways: tuple[Side, Side]) -> None:
+def test_long_apply_does_not_time_out_the_connection(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """While it applies it answers nothing; a stream that was ended would begin the change from its beginning."""
     a, b = gateways
-    commit_mode.set_name(a.connection, "")
+    commit_mode.set_standby_name(a.connection, "")
 
     def senders() -> list[Any]:
         return a.connection.execute(b"SELECT pid, application_name FROM pg_stat_replication ORDER BY pid").fetchall()

@@ -278,7 +278,7 @@ def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Databa
     assert spied.kinds() == {"default", "planner"}
     with connect(database.server.dsn) as audit:
         names = ["public.sale", "public.t", "public.missing", "public.hidden"]
-        assert row_counts.populated(audit, names) == ("public.sale", "public.hidden")
+        assert row_counts.tables_with_rows(audit, names) == ("public.sale", "public.hidden")
     assert spied.kinds() == {"planner"}
 
 

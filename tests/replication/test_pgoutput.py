@@ -193,7 +193,7 @@ def test_a_stream_describes_a_bounded_number_of_tables(monkeypatch: pytest.Monke
         decoder.decode(relation_bytes(Relation(3, "s", "t", "d", ())))
 
 
-def test_what_a_real_server_sends(pair: Pair) -> None:
+def test_messages_of_a_real_server_are_decoded(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute("""
             CREATE TYPE state AS ENUM ('new', 'used');

@@ -14,19 +14,19 @@ from flask_hsmx_cluster.replication.connections import connect
 from flask_hsmx_cluster.replication.names import FOLLOWING, SUBSCRIPTION
 
 from .conftest import Pair
-from .side import Side, wait_until
+from .side import GatewayDatabase, wait_until
 from .tables import NUMBERED, client, contents, rows, two_gateways
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
     with two_gateways(pair) as gateways:
         yield gateways
 
 
 @pytest.fixture
-def following(gateways: tuple[Side, Side]) -> tuple[Side, Side]:
+def following(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> tuple[GatewayDatabase, GatewayDatabase]:
     """An active database and one that follows it."""
     a, b = gateways
     a.promote(1)
@@ -37,7 +37,7 @@ def following(gateways: tuple[Side, Side]) -> tuple[Side, Side]:
 # Promotion -----------------------------------------------------------------------------------------------------------
 
 
-def draw_numbers(gateway: Side, times: int = 5) -> dict[str, set[int]]:
+def draw_numbers(gateway: GatewayDatabase, times: int = 5) -> dict[str, set[int]]:
     """Insert rows into every numbered table and return the numbers given to them."""
     with client(gateway) as connection:
 
@@ -55,12 +55,14 @@ def assert_disjoint(*drawn: dict[str, set[int]]) -> None:
         assert len(together) == len(set(together)), name
 
 
-def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(following: tuple[Side, Side]) -> None:
+def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = following
     first = draw_numbers(a)
-    a.tend_active()
+    a.maintain_active()
     b.wait_for(a)
-    b.tend_passive()
+    b.maintain_passive()
     # Drawn, perhaps written, and never seen by the other gateway: such numbers are not given again either.
     b.connection.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     unseen = draw_numbers(a)
@@ -73,7 +75,7 @@ def test_the_peer_of_a_frozen_gateway_is_promoted_and_no_number_is_used_twice(fo
 
 
 def test_fork_slots_start_at_the_term_although_promotion_did_not_flush(
-    following: tuple[Side, Side],
+    following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     """What came before from the other gateway would count as changed on both, and need a person."""
     a, b = following
@@ -87,7 +89,7 @@ def test_fork_slots_start_at_the_term_although_promotion_did_not_flush(
     assert not b.connection.execute(behind.encode(), (fork.own_lsn,)).fetchall()
 
 
-def test_writes_of_an_incomplete_promotion_reach_the_peer(following: tuple[Side, Side]) -> None:
+def test_writes_of_an_incomplete_promotion_reach_the_peer(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     a.connection.execute("INSERT INTO t (v) VALUES ('first term')")
     b.wait_for(a)
@@ -102,11 +104,13 @@ def test_writes_of_an_incomplete_promotion_reach_the_peer(following: tuple[Side,
     assert rows(a, "SELECT v FROM t ORDER BY id") == [("first term",), ("short term",)]
 
 
-def test_intact_commit_check_is_not_recreated(following: tuple[Side, Side]) -> None:
+def test_intact_commit_check_is_not_recreated(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     assert not write_fence.restore_commit_check(following[0].connection)
 
 
-def test_sequence_numbers_drawn_before_any_report_are_not_reused(following: tuple[Side, Side]) -> None:
+def test_sequence_numbers_drawn_before_any_report_are_not_reused(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = following
     first = draw_numbers(a)
     b.wait_for(a)
@@ -119,12 +123,14 @@ def test_sequence_numbers_drawn_before_any_report_are_not_reused(following: tupl
     "statement",
     ["INSERT INTO local (v) VALUES ('open')", "LOCK TABLE local", "LOCK TABLE t", "LOCK TABLE n7 IN SHARE MODE"],
 )
-def test_an_open_transaction_does_not_hold_up_a_promotion(following: tuple[Side, Side], statement: str) -> None:
+def test_an_open_transaction_does_not_hold_up_a_promotion(
+    following: tuple[GatewayDatabase, GatewayDatabase], statement: str
+) -> None:
     a, b = following
     first = draw_numbers(a)
-    a.tend_active()
+    a.maintain_active()
     b.wait_for(a)
-    b.tend_passive()
+    b.maintain_passive()
     with client(b, autocommit=False) as open_one:
         open_one.execute(statement.encode())
         b.promote(2)
@@ -133,12 +139,14 @@ def test_an_open_transaction_does_not_hold_up_a_promotion(following: tuple[Side,
     assert_disjoint(first, draw_numbers(b))
 
 
-def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(following: tuple[Side, Side]) -> None:
+def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = following
     first = draw_numbers(a)
-    a.tend_active()
+    a.maintain_active()
     b.wait_for(a)
-    b.tend_passive()
+    b.maintain_passive()
     with client(b, autocommit=False) as holder:
         holder.execute("LOCK TABLE t IN SHARE MODE")
         unseen = draw_numbers(a, times=50)
@@ -153,7 +161,7 @@ def test_changes_that_cannot_be_applied_do_not_hold_up_a_promotion(following: tu
     assert {number for (number,) in rows(b, "SELECT id FROM t")} == first["t"] | second["t"]
 
 
-def test_nothing_that_comes_after_a_promotion_is_applied(following: tuple[Side, Side]) -> None:
+def test_nothing_that_comes_after_a_promotion_is_applied(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """The promotion does not wait for the end of an apply worker that is idle: it must not begin anything more."""
     a, b = following
     first = draw_numbers(a)
@@ -164,7 +172,7 @@ def test_nothing_that_comes_after_a_promotion_is_applied(following: tuple[Side, 
     assert {number for (number,) in rows(b, "SELECT id FROM t")} == first["t"]
 
 
-def test_a_rejoin_that_is_under_way_ends_with_a_promotion(following: tuple[Side, Side]) -> None:
+def test_a_rejoin_that_is_under_way_ends_with_a_promotion(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """It went on, put the other gateway's rows over what had been written since, and followed again."""
     a, b = following
     draw_numbers(a)
@@ -177,22 +185,22 @@ def test_a_rejoin_that_is_under_way_ends_with_a_promotion(following: tuple[Side,
     assert "old" not in {v for (v,) in rows(b, "SELECT v FROM t")}
 
 
-def test_a_promotion_can_be_repeated(following: tuple[Side, Side]) -> None:
+def test_a_promotion_can_be_repeated(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     draw_numbers(a)
     b.wait_for(a)
     fork = b.promote(2)
     assert b.promote(2).lsn == fork.lsn
-    b.tend_active()
+    b.maintain_active()
     kept = rows(b, f"SELECT term, fork_lsn FROM hsmx_cluster.node WHERE fork_lsn >= '{fork.lsn}'::pg_lsn")
-    b.tend_active()
+    b.maintain_active()
     b.promote(2)
     assert kept
     assert rows(b, "SELECT term, fork_lsn FROM hsmx_cluster.node") == kept
 
 
 def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gateway(
-    following: tuple[Side, Side],
+    following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     """The slot for the other gateway began at the second promotion, if that came before the first one was settled."""
     a, b = following
@@ -202,7 +210,7 @@ def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gate
     began = rows(b, "SELECT own_lsn FROM hsmx_cluster.node")
     draw_numbers(b)
     b.promote(2)
-    b.tend_active()
+    b.maintain_active()
     assert rows(b, "SELECT own_lsn FROM hsmx_cluster.node") == began
     assert rows(
         b,
@@ -211,12 +219,12 @@ def test_what_was_written_before_a_promotion_was_repeated_reaches_the_other_gate
     ) == [(True,)]
 
 
-def test_promotion_uses_and_keeps_its_prepared_statements(following: tuple[Side, Side]) -> None:
+def test_promotion_uses_and_keeps_its_prepared_statements(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     draw_numbers(a)
     b.wait_for(a)
     for _ in range(2):
-        b.tend_passive()
+        b.maintain_passive()
     planned = "SELECT statement, prepare_time FROM pg_prepared_statements WHERE statement ~ 'count.setval'"
     before = b.promoter.execute(planned).fetchall()
     b.promote(2)
@@ -227,7 +235,7 @@ def test_promotion_uses_and_keeps_its_prepared_statements(following: tuple[Side,
 # Demotion ------------------------------------------------------------------------------------------------------------
 
 
-def test_demotion_rolls_back_open_transactions(following: tuple[Side, Side]) -> None:
+def test_demotion_rolls_back_open_transactions(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, _ = following
     with client(a, autocommit=False) as open_one:
         open_one.execute("INSERT INTO t (v) VALUES ('open')")
@@ -237,7 +245,7 @@ def test_demotion_rolls_back_open_transactions(following: tuple[Side, Side]) -> 
     assert rows(a, "SELECT v FROM t") == []
 
 
-def commit_in_background(gateway: Side, outcome: list[object]) -> threading.Thread:
+def commit_in_background(gateway: GatewayDatabase, outcome: list[object]) -> threading.Thread:
     """Write a shared row; what the client is told goes to ``outcome``."""
 
     def run() -> None:
@@ -255,7 +263,7 @@ def commit_in_background(gateway: Side, outcome: list[object]) -> threading.Thre
 
 @pytest.mark.parametrize("timeout_s", [0, 0.05])
 def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
-    following: tuple[Side, Side], timeout_s: float
+    following: tuple[GatewayDatabase, GatewayDatabase], timeout_s: float
 ) -> None:
     a, b = following
     a.be_synchronous()
@@ -270,10 +278,12 @@ def test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer(
     assert commit_mode.configured_standby_name(a.connection) == ""
 
 
-def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following: tuple[Side, Side]) -> None:
+def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, _ = following
     for term in range(2, 12):
-        commit_mode.set_name(a.connection, SUBSCRIPTION)
+        commit_mode.set_standby_name(a.connection, SUBSCRIPTION)
         promotion.demote(a.connection, 0)
         a.connection.execute("SELECT pg_reload_conf()")
         with a.server.connect() as fresh:
@@ -284,7 +294,7 @@ def test_a_demotion_right_after_the_synchronous_name_was_set_clears_it(following
         a.promote(term)
 
 
-def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[Side, Side]) -> None:
+def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     a.be_synchronous()
     assert commit_mode.configured_standby_name(b.connection) == ""
@@ -299,17 +309,17 @@ def test_only_the_active_gateway_has_a_synchronous_name(following: tuple[Side, S
 # Together ------------------------------------------------------------------------------------------------------------
 
 
-def hand_over(active: Side, passive: Side, term: int) -> None:
+def hand_over(active: GatewayDatabase, passive: GatewayDatabase, term: int) -> None:
     """Hand over, as an operator asks for it."""
-    passive.tend_passive()
+    passive.maintain_passive()
     assert promotion.demote(active.connection, 5)
     passive.wait_for(active)
     passive.promote(term)
-    passive.tend_active()
+    passive.maintain_active()
     active.follow(passive)
 
 
-def test_contents_are_equal_after_each_handover(following: tuple[Side, Side]) -> None:
+def test_contents_are_equal_after_each_handover(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     active, passive = following
     drawn = []
     for term in range(2, 8):
@@ -320,7 +330,7 @@ def test_contents_are_equal_after_each_handover(following: tuple[Side, Side]) ->
             connection.execute("INSERT INTO part VALUES (%s, 'x')", (term,))
             connection.execute("UPDATE t SET v = %s", (str(term),))
             connection.execute("DELETE FROM t WHERE id = (SELECT min(id) FROM t)")
-        active.tend_active()
+        active.maintain_active()
         passive.wait_for(active)
         wait_until(partial(rows, passive, f"SELECT 1 FROM bulk WHERE id = {term}"))
         assert contents(active) == contents(passive)
@@ -330,7 +340,7 @@ def test_contents_are_equal_after_each_handover(following: tuple[Side, Side]) ->
     assert_disjoint(*drawn)
 
 
-def test_truncate_keeps_the_peers_local_rows(following: tuple[Side, Side]) -> None:
+def test_truncate_keeps_the_peers_local_rows(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     for gateway in (a, b):
         with client(gateway) as connection:
@@ -344,7 +354,7 @@ def test_truncate_keeps_the_peers_local_rows(following: tuple[Side, Side]) -> No
     assert rows(b, "SELECT * FROM some_rows ORDER BY 1, 2") == [("own", 1, b.node_id), ("shared", 2, "after")]
 
 
-def test_mirrored_columns_arrive_swapped_in_both_directions(following: tuple[Side, Side]) -> None:
+def test_mirrored_columns_arrive_swapped_in_both_directions(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     with client(a) as connection:
         connection.execute("INSERT INTO mirror VALUES (1, 'of a', 'of b')")
@@ -358,7 +368,7 @@ def test_mirrored_columns_arrive_swapped_in_both_directions(following: tuple[Sid
     assert rows(a, "SELECT own, peer FROM mirror") == [("new of a", "new of b")]
 
 
-def test_local_data_is_not_replicated(following: tuple[Side, Side]) -> None:
+def test_local_data_is_not_replicated(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     with client(a) as connection:
         connection.execute("INSERT INTO some_columns VALUES (1, 'name', 7); INSERT INTO local (v) VALUES ('x')")

@@ -31,7 +31,7 @@ from flask_hsmx_cluster.replication.subscriptions import slot_of
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for
 from .quarantines import Quarantine
-from .test_rejoin import G1, G2, G3, LOST, filled, part, together
+from .test_rejoin import G1, G2, G3, LOST, assert_in_sync, filled, part
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ def test_default_label_comes_from_name_like_or_unique_columns(
 ) -> None:
     with connect(pair.a.dsn) as connection:
         connection.execute(f"CREATE TABLE public.things ({columns})".encode())
-        (table,) = catalog.describe(connection, [catalog.Wanted("public", "things")]).values()
+        (table,) = catalog.describe(connection, [catalog.TableSpec("public", "things")]).values()
     assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
@@ -306,7 +306,7 @@ def test_reapplying_all_changes_in_order_restores_the_lost_rows(two: TwoGateways
     assert two.b.execute("SELECT name FROM guest ORDER BY id") == [("Anna",), ("Bob",), ("Cyn",)]
     assert two.b.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.2/32", "10.0.0.9/32")]
     assert two.b.execute("SELECT value FROM setting WHERE scope = 'shared'") == [("Lost",)]
-    together(two)
+    assert_in_sync(two)
 
 
 def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) -> None:

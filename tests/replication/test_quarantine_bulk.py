@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.quarantine.worker_api import Marked, MarkTra
 from .conftest import Pair
 from .gateways import TwoGateways
 from .quarantines import ALL, Quarantine
-from .test_rejoin import G1, G3, LOST, filled, part, together
+from .test_rejoin import G1, G3, LOST, assert_in_sync, filled, part
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def test_bulk_reapply_resolves_forward_references_in_a_second_pass(two: TwoGatew
     assert quarantine.states() == {"reapplied": 13}
     assert two.b.execute("SELECT code FROM voucher WHERE id = 101") == [("lost",)]
     assert two.b.execute("SELECT guest::text FROM room WHERE number = 2") == [(G1,)]
-    together(two)
+    assert_in_sync(two)
 
 
 def test_bulk_reapply_reports_conflicts_and_overwrites_nothing(two: TwoGateways) -> None:

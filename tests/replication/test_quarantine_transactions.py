@@ -188,7 +188,7 @@ def test_a_lost_reply_applies_nothing_twice_and_an_ended_lease_is_no_conflict(sp
 
 def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split) -> None:
     two, quarantine = split([TOP_UP], [])
-    commit_mode.set_name(two.b.connection, "absent")
+    commit_mode.set_standby_name(two.b.connection, "absent")
     try:
         assert within(30, lambda: two.b.execute("SHOW synchronous_standby_names") == [("absent",)])
         two.b.execute("CHECKPOINT")  # the checkpointer puts the name into force
@@ -196,7 +196,7 @@ def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split
         waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name ~ 'agent'"
         assert within(30, lambda: two.b.execute(waiting))
     finally:
-        commit_mode.set_name(two.b.connection, "")
+        commit_mode.set_standby_name(two.b.connection, "")
     assert quarantine.reapply_unmarked(1) == {"made": True}
 
 

@@ -72,7 +72,7 @@ def part(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
     return fork
 
 
-def together(gateways: TwoGateways) -> None:
+def assert_in_sync(gateways: TwoGateways) -> None:
     """Both have the same shared rows, and go on having them."""
     gateways.settle(gateways.b, gateways.a)
     assert gateways.verify(gateways.b, gateways.a).equal, gateways.verify(gateways.b, gateways.a)
@@ -100,7 +100,7 @@ def test_stream_resumes_without_divergence(gateways: TwoGateways) -> None:
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
     assert (rejoined.kept, rejoined.replaced, gateways.a.quarantine()) == (0, 0, ())
-    together(gateways)
+    assert_in_sync(gateways)
     assert fetch_one(gateways.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
@@ -123,7 +123,7 @@ def test_half_dropped_subscription_does_not_block_a_rejoin(gateways: TwoGateways
         "WITH (connect = false, slot_name = NONE)"
     )
     assert gateways.rejoin(gateways.a, gateways.b, fork).kept == 1
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 LOST = f"""INSERT INTO voucher VALUES (101, 'lost', 5);
@@ -151,7 +151,7 @@ UPDATE link SET peer_ip = '10.0.0.7';
 INSERT INTO setting VALUES ('shared', 'new', 'x'), ('own', 'mine', 'y')"""
 
 
-def test_divergence_is_kept_and_replaced(gateways: TwoGateways) -> None:
+def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> None:
     fork = part(gateways, LOST, WRITTEN)
     before = local_rows(gateways.a), local_rows(gateways.b)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
@@ -172,7 +172,7 @@ def test_divergence_is_kept_and_replaced(gateways: TwoGateways) -> None:
         ("log", "insert", ("500",)),
     ]
     assert gateways.a.execute("SELECT * FROM hsmx_cluster.dirty_key") == []
-    together(gateways)
+    assert_in_sync(gateways)
     assert (local_rows(gateways.a), local_rows(gateways.b)) == before
     assert gateways.a.execute("SELECT local_note FROM guest WHERE name IN ('Ann', 'Bob') ORDER BY name") == [
         ("a Ann",),
@@ -202,7 +202,7 @@ def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, wri
     fork = part(gateways, lost, written)
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert gateways.a.quarantine()
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 CRASHES: list[tuple[object, str]] = [
@@ -240,7 +240,7 @@ def test_a_power_cut_at_any_step_changes_nothing_in_the_outcome(
     gateways.a.restart()
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert len(gateways.a.quarantine()) == 13
-    together(gateways)
+    assert_in_sync(gateways)
     assert gateways.a.execute("SELECT local_note FROM guest WHERE name = 'Ann'") == [("a Ann",)]
 
 
@@ -278,7 +278,7 @@ def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
     assert rejoined.ways["hsmx_cluster"] == "replace"
     assert not rejoined.kept
     assert rejoined.replaced == 1901
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGateways) -> None:
@@ -292,7 +292,7 @@ def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGate
     )
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
     assert rejoined.replaced == 10 + 10 + 30 + 1 + 1
-    together(gateways)
+    assert_in_sync(gateways)
     assert gateways.a.execute("SELECT local_note, count(*) FROM guest GROUP BY 1 ORDER BY 2") == [
         ("a Ann", 1),
         ("a Bob", 1),
@@ -331,7 +331,7 @@ def test_an_open_transaction_delays_only_what_must_wait(gateways: TwoGateways) -
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=1000)
     assert rejoined.ways["hsmx_cluster"] == "resume"
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways) -> None:
@@ -342,7 +342,7 @@ def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways)
             gateways.rejoin(gateways.a, gateways.b, fork, timeout_s=0)
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert summarise_changes(gateways.a.quarantine()) == [("voucher", "insert", ("101",))]
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways: TwoGateways) -> None:
@@ -363,7 +363,7 @@ def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways:
     link = next(row for row in quarantined if row.table_name == "link")
     assert link.new_row == {"name": "sync", "own_ip": "10.0.0.9", "peer_ip": "10.0.0.2"}
     assert link.old_row is None, "the active gateway has changed it too, so applying it is a conflict"
-    together(gateways)
+    assert_in_sync(gateways)
     assert local_rows(gateways.a)[1] == [(1, "of a, new")]
 
 
@@ -374,7 +374,7 @@ def test_lost_peer_slot_forces_a_comparison_with_an_exact_quarantine(gateways: T
     assert rejoined.ways["hsmx_cluster"] == "compare"
     assert len(gateways.a.quarantine()) == 13
     assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 @pytest.mark.parametrize("promoted", [False, True])
@@ -396,7 +396,7 @@ def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
         )
     else:
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-        together(gateways)
+        assert_in_sync(gateways)
         assert len(gateways.a.quarantine()) == 13
         assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
     assert rejoined.ways["hsmx_cluster"] == "compare"
@@ -416,7 +416,7 @@ def test_a_gateway_that_went_back_in_time_is_compared(gateways: TwoGateways) -> 
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "went back in time" in rejoined.reasons[0]
-    together(gateways)
+    assert_in_sync(gateways)
     assert fetch_one(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
     assert detect_older_publisher(gateways.b.connection, gateways.b.id, "0/0", gateways.a.connection) == ""
     assert "ends at" in detect_older_publisher(
@@ -435,7 +435,7 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways
     assert not replicator.get_report()["follows"]
     replicator.close()
     gateways.rejoin(gateways.a, gateways.b, fork)
-    together(gateways)
+    assert_in_sync(gateways)
 
 
 def test_a_stream_that_is_new_is_compared(gateways: TwoGateways) -> None:
@@ -555,4 +555,4 @@ def test_restarted_apply_worker_is_stopped_before_a_replacement(gateways: TwoGat
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
     assert set(rejoined.ways.values()) == {"replace"}
     assert not rejoined.kept
-    together(gateways)
+    assert_in_sync(gateways)

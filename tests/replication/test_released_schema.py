@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.scope import Scope, TableScope
 
 from ..upgrade.installation import releases, take_out
 from .conftest import Pair
-from .side import NODE_IDS, Side
+from .side import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO voucher VALUES (1, 'first')"
@@ -77,7 +77,7 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         connection.execute(TABLES)
         prepare()
         connection.execute(STORED)
-        gateway = Side(pair.a, *NODE_IDS, SCOPE, tables="")
+        gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
         assert schema.node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)

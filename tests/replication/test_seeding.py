@@ -13,7 +13,7 @@ from flask_hsmx_cluster import may_write
 from flask_hsmx_cluster.replication import write_fence
 
 from .conftest import Pair
-from .side import NODE_IDS, Side
+from .side import NODE_IDS, GatewayDatabase
 from .tables import SCOPE, TABLES, client, contents
 from .test_write_fence import fill
 
@@ -37,16 +37,16 @@ AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
 
 
 @pytest.fixture
-def passive(pair: Pair) -> Iterator[Side]:
+def passive(pair: Pair) -> Iterator[GatewayDatabase]:
     function = """CREATE FUNCTION seed(int) RETURNS void LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO t VALUES ($1) ON CONFLICT DO NOTHING; END'"""
-    gateway = Side(pair.a, *NODE_IDS, SCOPE, TABLES + function)
+    gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, TABLES + function)
     fill(gateway)
     yield gateway
     gateway.close()
 
 
-def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
+def test_seeding_passes_only_if_its_rows_are_there(passive: GatewayDatabase) -> None:
     before = contents(passive)
     with client(passive) as connection:
         for seed in SEEDS:
@@ -61,7 +61,7 @@ def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
     assert contents(passive) == before
 
 
-def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: Side) -> None:
+def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: GatewayDatabase) -> None:
     before = contents(passive)
     with client(passive) as connection:
         for statement in ("UPDATE t SET v = 'new' WHERE v = %s", "DELETE FROM t\nWHERE t.v = %s RETURNING 1"):
@@ -72,12 +72,12 @@ def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: Side) -> No
 
 
 @pytest.mark.parametrize("condition", ["false", "1 = 0"])
-def test_a_statement_that_only_asks_whether_it_may_write_is_refused(passive: Side, condition: str) -> None:
+def test_a_statement_that_only_asks_whether_it_may_write_is_refused(passive: GatewayDatabase, condition: str) -> None:
     with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(f"UPDATE t SET v = v WHERE {condition}".encode())
 
 
-def test_no_transaction_commits_a_row_beside_its_seeding(passive: Side) -> None:
+def test_no_transaction_commits_a_row_beside_its_seeding(passive: GatewayDatabase) -> None:
     before = contents(passive)
     for statements in (
         [AT_ONCE, MISSING],
@@ -97,7 +97,7 @@ def test_no_transaction_commits_a_row_beside_its_seeding(passive: Side) -> None:
     assert contents(passive) == before
 
 
-def test_other_statements_are_refused_before_they_lock_a_row(passive: Side) -> None:
+def test_other_statements_are_refused_before_they_lock_a_row(passive: GatewayDatabase) -> None:
     with client(passive, autocommit=False) as connection:
         for statement in (
             "INSERT INTO t VALUES (2)",
@@ -110,13 +110,13 @@ def test_other_statements_are_refused_before_they_lock_a_row(passive: Side) -> N
             connection.rollback()
 
 
-def test_nothing_is_admitted_while_changes_are_not_counted(passive: Side) -> None:
+def test_nothing_is_admitted_while_changes_are_not_counted(passive: GatewayDatabase) -> None:
     uncounted = passive.server.connect(options="-c track_counts=off")
     with uncounted, pytest.raises(errors.ReadOnlySqlTransaction):
         uncounted.execute(MISSING)
 
 
-def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: Side) -> None:
+def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: GatewayDatabase) -> None:
     with client(passive, autocommit=False) as connection:
         connection.execute(MISSING)
         passive.promote(1)
@@ -124,7 +124,7 @@ def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: Side) -
             connection.commit()
 
 
-def test_may_write_follows_the_lease(passive: Side, pair: Pair) -> None:
+def test_may_write_follows_the_lease(passive: GatewayDatabase, pair: Pair) -> None:
     engine = create_engine("postgresql+psycopg://", creator=lambda: client(passive, autocommit=False))
     outside = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     with Session(engine) as session, engine.connect() as connection:

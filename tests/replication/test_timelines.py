@@ -107,7 +107,9 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("the power fails")
 
 
-def test_who_went_back_in_time_is_compared_with(gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_that_went_back_in_time_forces_a_comparison(
+    gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
     revert(gateways)
     fork = gateways.promote(gateways.a, gateways.b)
     wait_for(
@@ -146,7 +148,7 @@ def test_who_went_back_in_time_is_compared_with(gateways: TwoGateways, monkeypat
     assert gateways.verify(gateways.a, gateways.b).equal
 
 
-def test_a_log_that_has_grown_past_what_was_received_hides_nothing(gateways: TwoGateways) -> None:
+def test_wal_grown_past_the_received_position_still_reveals_the_rollback(gateways: TwoGateways) -> None:
     """The active gateway's disk was put back while it was active, and clients wrote on at once."""
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     revert(gateways)
@@ -210,7 +212,7 @@ def test_a_server_that_only_crashed_has_not_gone_back(gateways: TwoGateways) -> 
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_a_passive_gateway_that_was_put_back_is_compared(gateways: TwoGateways, late: bool) -> None:
+def test_restored_passive_gateway_is_compared(gateways: TwoGateways, late: bool) -> None:
     """It was taken for one that has all, and after a fail-over a write that both had confirmed was missing."""
     revert_passive(gateways)
     grow_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
@@ -226,7 +228,7 @@ def test_a_passive_gateway_that_was_put_back_is_compared(gateways: TwoGateways, 
     assert may_follow(gateways), "once is enough"
 
 
-def test_a_gateway_that_was_put_back_and_became_active_is_compared_with(gateways: TwoGateways) -> None:
+def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGateways) -> None:
     """The one that had noted it was lost meanwhile, and comes back to one that lacks what both had confirmed."""
     revert_passive(gateways)
     timelines.begin(gateways.b.connection)

@@ -22,13 +22,13 @@ from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
-from .side import NODE_IDS, Side, boot_time_s, wait_until
+from .side import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
-def replicator_of(gateway: Side) -> Replicator:
+def replicator_of(gateway: GatewayDatabase) -> Replicator:
     """Return one that was told its set-up."""
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
@@ -36,7 +36,7 @@ def replicator_of(gateway: Side) -> Replicator:
     return replicator
 
 
-def count_pending_changes(gateway: Side) -> int:
+def count_pending_changes(gateway: GatewayDatabase) -> int:
     """Return how many changes wait for the other gateway."""
     row = gateway.connection.execute(
         "SELECT count(*) FROM pg_logical_slot_peek_binary_changes(%s, NULL, NULL, 'proto_version', '1', "
@@ -49,7 +49,7 @@ def count_pending_changes(gateway: Side) -> int:
 
 def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) -> None:
     """Its slot is the source of the quarantine. It was moved on every second, from the first second on."""
-    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
@@ -65,7 +65,7 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) 
 
 def test_incarnation_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
     """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
-    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
@@ -85,16 +85,16 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("The power fails.")
 
 
-def slots(gateway: Side) -> list[str]:
+def slots(gateway: GatewayDatabase) -> list[str]:
     return [name for (name,) in gateway.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
 
 
 def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) -> None:
     """Its slot would hold WAL until the disk is full, and commits would wait for it for ever."""
-    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = replicator_of(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
-    commit_mode.set_name(gateway.connection, SUBSCRIPTION)
+    commit_mode.set_standby_name(gateway.connection, SUBSCRIPTION)
     assert slots(gateway) == [slot_name(gateway.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
     assert slots(gateway) == []
@@ -109,8 +109,8 @@ def test_gateway_with_a_recreated_node_store_joins_as_new(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, interrupted: bool
 ) -> None:
     """It would have gone on where its former self had stopped, and lacked all that was written before it joined."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     b.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
@@ -131,11 +131,13 @@ def test_gateway_with_a_recreated_node_store_joins_as_new(
 
 
 @pytest.fixture
-def follower_with_sequences(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side, Replicator]]:
+def follower_with_sequences(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[tuple[GatewayDatabase, Replicator]]:
     """A gateway that follows another one and has sequences of a table that nobody declared, and its replicator."""
     tables = f"{TABLE}; CREATE TABLE batch (id serial, old serial); INSERT INTO batch DEFAULT VALUES"
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, tables)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, tables)
     a.promote(1)
     b.follow(a)
     replicator = Replicator()
@@ -158,7 +160,7 @@ def follower_with_sequences(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iter
     ],
 )
 def test_dropped_sequence_does_not_block_a_promotion(
-    follower_with_sequences: tuple[Side, Replicator], migration: str
+    follower_with_sequences: tuple[GatewayDatabase, Replicator], migration: str
 ) -> None:
     """Shared data stayed read-only on the only gateway that was left."""
     gateway, replicator = follower_with_sequences
@@ -167,7 +169,7 @@ def test_dropped_sequence_does_not_block_a_promotion(
     gateway.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
-def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[Side, Replicator]) -> None:
+def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[GatewayDatabase, Replicator]) -> None:
     gateway, replicator = follower_with_sequences
     gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
     replicator.maintain_passive()
@@ -176,8 +178,8 @@ def test_sequences_are_maintained_after_migrations(follower_with_sequences: tupl
 
 def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> None:
     """Between its end and the drop it had logged in again: "is active for PID", and the set-up failed."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     with b.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET wal_retrieve_retry_interval = '1ms'")
         connection.execute("SELECT pg_reload_conf()")
@@ -193,8 +195,8 @@ def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> No
 
 def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -> None:
     """Its role is active, but its server had been down: the tending was sometimes faster than the promotion."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     a.connection.execute("INSERT INTO voucher VALUES (1)")
@@ -213,8 +215,8 @@ def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -
 
 def test_applied_positions_are_cleared_when_following_another_server(pair: Pair) -> None:
     """The other gateway got a new disk: its log begins anew, and a rejoin would have left out what lies before."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     a.connection.execute("UPDATE hsmx_cluster.node SET fork_lsn = 'F/0', fork_bulk_lsn = 'F/0', joined_system = '7'")
     b.follow(a)
@@ -227,8 +229,8 @@ def test_applied_positions_are_cleared_when_following_another_server(pair: Pair)
 
 def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pair) -> None:
     """A first copy that wrote more than a slot may keep left the tending in errors for ever."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     with b.server.connect() as connection:
@@ -248,8 +250,8 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
 
 def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     """The other gateway's log began anew; what it wrote before the remembered position was not put into quarantine."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     replicator = replicator_of(b)
@@ -268,7 +270,7 @@ def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch:
 def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
     pair: Pair,
 ) -> None:
-    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id="c" * 32))
     assert slots(gateway)
@@ -284,8 +286,8 @@ def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
 
 def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
     """Its network cards are late. What it had set when it lost its power would have each commit wait for ever."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     a.be_synchronous()
@@ -308,8 +310,8 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
 @pytest.mark.parametrize("request_type", [LeaveCluster, StandBy])
 def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster | StandBy]) -> None:
     """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
     a.promote(1)
     replicator = replicator_of(b)
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
@@ -330,7 +332,7 @@ def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster
 
 def test_leaving_archives_the_quarantine(pair: Pair) -> None:
     """It is nowhere else: the rejoin has replaced these rows, and our schema goes."""
-    gateway = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     for number in (1, 2):  # two clusters, one after the other
         schema.install(gateway.connection, NODE_IDS[0], "")

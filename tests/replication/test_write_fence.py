@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication import write_fence
 from flask_hsmx_cluster.replication.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
-from .side import Side, boot_time_s
+from .side import GatewayDatabase, boot_time_s
 from .tables import SCOPE, client, contents, rows, two_gateways
 
 #: Every way to write shared data. Those with a row that is there already find it: the superuser makes it.
@@ -57,13 +57,13 @@ WHERE tgname ~ '^hsmx_cluster_guard' AND tgparentid = 0 ORDER BY 1"""
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
     with two_gateways(pair) as gateways:
         yield gateways
 
 
-def fill(gateway: Side) -> None:
+def fill(gateway: GatewayDatabase) -> None:
     """Give each table a row, past the guard."""
     with gateway.server.connect(options="-c session_replication_role=replica") as connection:
         connection.execute("""
@@ -81,7 +81,9 @@ def write(connection: psycopg.Connection[tuple[Any, ...]], statement: str) -> No
 
 
 @pytest.mark.parametrize("lease", ["never had one", "lapsed", "revoked", "of a server that was restarted"])
-def test_without_a_lease_only_local_tables_are_writable(gateways: tuple[Side, Side], lease: str) -> None:
+def test_without_a_lease_only_local_tables_are_writable(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], lease: str
+) -> None:
     gateway, _ = gateways
     fill(gateway)
     if lease != "never had one":
@@ -102,7 +104,7 @@ def test_without_a_lease_only_local_tables_are_writable(gateways: tuple[Side, Si
             write(connection, statement)
 
 
-def test_all_writes_pass_within_the_lease(gateways: tuple[Side, Side]) -> None:
+def test_all_writes_pass_within_the_lease(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     fill(gateway)
     gateway.promote(1)
@@ -112,7 +114,9 @@ def test_all_writes_pass_within_the_lease(gateways: tuple[Side, Side]) -> None:
                 write(connection, statement)
 
 
-def test_partitions_are_truncated_with_their_whole_table_only(gateways: tuple[Side, Side]) -> None:
+def test_partitions_are_truncated_with_their_whole_table_only(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """PostgreSQL publishes no other TRUNCATE of them: the other gateway would keep the rows."""
     gateway, _ = gateways
     gateway.promote(1)
@@ -135,7 +139,7 @@ def test_partitions_are_truncated_with_their_whole_table_only(gateways: tuple[Si
             connection.execute("DELETE FROM bulk")
 
 
-def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[Side, Side]) -> None:
+def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """So jobs remove what is old."""
     gateway, _ = gateways
     gateway.promote(1)
@@ -166,8 +170,8 @@ def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[Side, 
     ],
 )
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
-def test_what_was_begun_within_the_lease_is_not_committed_after_it(
-    gateways: tuple[Side, Side], statement: str, end: str
+def test_transaction_begun_within_the_lease_cannot_commit_after_it(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str, end: str
 ) -> None:
     gateway, _ = gateways
     fill(gateway)
@@ -184,7 +188,7 @@ def test_what_was_begun_within_the_lease_is_not_committed_after_it(
     assert contents(gateway) == before
 
 
-def test_local_transaction_commits_after_the_lease(gateways: tuple[Side, Side]) -> None:
+def test_local_transaction_commits_after_the_lease(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with client(gateway, autocommit=False) as late:
@@ -204,7 +208,9 @@ def test_local_transaction_commits_after_the_lease(gateways: tuple[Side, Side]) 
         "SET LOCAL search_path = pg_temp, public, pg_catalog",
     ],
 )
-def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(gateways: tuple[Side, Side], trick: str) -> None:
+def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], trick: str
+) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with client(gateway, autocommit=False) as late:
@@ -233,7 +239,9 @@ CHECKED_AT_ONCE = (
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked", "goes on"])
-def test_immediate_constraints_do_not_skip_the_commit_check(gateways: tuple[Side, Side], end: str) -> None:
+def test_immediate_constraints_do_not_skip_the_commit_check(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
+) -> None:
     gateway, _ = gateways
     for statements in CHECKED_AT_ONCE:
         gateway.promote(1)
@@ -260,7 +268,7 @@ def test_immediate_constraints_do_not_skip_the_commit_check(gateways: tuple[Side
         "DO $$ BEGIN INSERT INTO t (v) VALUES ('x'); COMMIT; INSERT INTO t (v) VALUES ('y'); END $$",
     ],
 )
-def test_uncertain_commit_check_runs_once(gateways: tuple[Side, Side], statement: str) -> None:
+def test_uncertain_commit_check_runs_once(gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with client(gateway) as connection:
@@ -273,7 +281,7 @@ def test_uncertain_commit_check_runs_once(gateways: tuple[Side, Side], statement
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
 def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_not(
-    gateways: tuple[Side, Side], end: str
+    gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1)
@@ -290,7 +298,7 @@ def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_no
     assert rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
-def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[Side, Side]) -> None:
+def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """A clean restart keeps it, and boot time may begin anew."""
     gateway, _ = gateways
     gateway.promote(1)
@@ -301,7 +309,7 @@ def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[Side
     assert rows(gateway, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
 
 
-def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[Side, Side]) -> None:
+def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with client(gateway, autocommit=False) as connection:
@@ -311,7 +319,7 @@ def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[Side
     assert rows(gateway, "SELECT v FROM t") == [("x",)]
 
 
-def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[Side, Side]) -> None:
+def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     until_s = boot_time_s() + 1
     write_fence.grant(gateway.connection, 1, until_s)
@@ -325,7 +333,9 @@ def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[Side, Side]
 
 
 @pytest.mark.parametrize("step_s", [-3600, -1, 1, 3600])
-def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(gateways: tuple[Side, Side], step_s: int) -> None:
+def test_wall_clock_step_does_not_extend_the_lease(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], step_s: int
+) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with client(gateway, autocommit=False) as late:
@@ -343,7 +353,7 @@ def test_a_wall_clock_that_was_stepped_makes_no_lease_longer(gateways: tuple[Sid
 
 @pytest.mark.parametrize("level", list(psycopg.IsolationLevel))
 def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
-    gateways: tuple[Side, Side], level: psycopg.IsolationLevel
+    gateways: tuple[GatewayDatabase, GatewayDatabase], level: psycopg.IsolationLevel
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1, lease_s=0.3)
@@ -361,7 +371,9 @@ def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
     assert rows(gateway, "SELECT v FROM t") == [("within",)]
 
 
-def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(gateways: tuple[Side, Side]) -> None:
+def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     assert write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
@@ -383,7 +395,7 @@ def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(gateways: tuple[S
     ],
 )
 def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_after_it(
-    gateways: tuple[Side, Side], statement: str
+    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
 ) -> None:
     gateway, _ = gateways
     gateway.connection.execute("ALTER SYSTEM SET max_prepared_transactions = 2")
@@ -400,7 +412,7 @@ def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_aft
 
 
 def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_rolled_back(
-    gateways: tuple[Side, Side],
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a = gateways[0]
     a.promote(1)
@@ -432,13 +444,17 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
         "CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean LANGUAGE sql AS 'SELECT true'",
     ],
 )
-def test_plain_user_cannot_change_lease_or_fence(gateways: tuple[Side, Side], statement: str) -> None:
+def test_plain_user_cannot_change_lease_or_fence(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
+) -> None:
     with client(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
         connection.execute(statement.encode())
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_user_defined_fence_trigger_grants_no_privileges(gateways: tuple[Side, Side], role: str) -> None:
+def test_user_defined_fence_trigger_grants_no_privileges(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
+) -> None:
     """The guard's condition is an argument of its trigger, and who has a table chooses it."""
     a = gateways[0]
     a.promote(1)
@@ -455,7 +471,9 @@ def test_user_defined_fence_trigger_grants_no_privileges(gateways: tuple[Side, S
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_user_cannot_forge_a_row_for_the_commit_check(gateways: tuple[Side, Side], role: str) -> None:
+def test_user_cannot_forge_a_row_for_the_commit_check(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
+) -> None:
     """What it compares would be cast to a number by a function of that role, with our rights."""
     a = gateways[0]
     a.promote(1)
@@ -476,7 +494,7 @@ def test_user_cannot_forge_a_row_for_the_commit_check(gateways: tuple[Side, Side
         assert connection.execute("SELECT role FROM seen WHERE role <> session_user").fetchall() == []
 
 
-def test_intact_fence_trigger_is_not_recreated(gateways: tuple[Side, Side]) -> None:
+def test_intact_fence_trigger_is_not_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """Each set-up made all anew, and waited for the longest reader of a shared table."""
     a = gateways[0]
     a.connection.execute("SET lock_timeout = '50ms'")
@@ -485,7 +503,7 @@ def test_intact_fence_trigger_is_not_recreated(gateways: tuple[Side, Side]) -> N
         write_fence.arm(a.connection, SCOPE)
 
 
-def test_altered_fence_trigger_is_recreated(gateways: tuple[Side, Side]) -> None:
+def test_altered_fence_trigger_is_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a = gateways[0]
     armed = rows(a, TRIGGERS)
     assert len(armed) > 5

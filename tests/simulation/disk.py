@@ -48,12 +48,12 @@ class NodeStore:
     def terms(self) -> TermCounter:
         return TermCounter(self)
 
-    def standing(self) -> DataFreshness:
+    def data_freshness(self) -> DataFreshness:
         return self.known
 
-    def remember_standing(self, standing: DataFreshness) -> None:
+    def save_data_freshness(self, data_freshness: DataFreshness) -> None:
         self.require_space()
-        self.known = copy.copy(standing)
+        self.known = copy.copy(data_freshness)
 
     def peer_macs(self) -> dict[str, str]:
         return dict(self.macs)

@@ -119,10 +119,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "commits become synchronous. A database that is ahead of its source, or behind its own earlier position, has "
         "diverged. It is compared and resynced, with quarantine.",
         (
-            "replication/test_timelines.py::test_who_went_back_in_time_is_compared_with",
-            "replication/test_timelines.py::test_a_log_that_has_grown_past_what_was_received_hides_nothing",
-            "replication/test_timelines.py::test_a_passive_gateway_that_was_put_back_is_compared",
-            "replication/test_timelines.py::test_a_gateway_that_was_put_back_and_became_active_is_compared_with",
+            "replication/test_timelines.py::test_database_that_went_back_in_time_forces_a_comparison",
+            "replication/test_timelines.py::test_wal_grown_past_the_received_position_still_reveals_the_rollback",
+            "replication/test_timelines.py::test_restored_passive_gateway_is_compared",
+            "replication/test_timelines.py::test_restored_gateway_that_became_active_forces_a_comparison",
             "replication/test_rejoin.py::test_a_gateway_that_went_back_in_time_is_compared",
             "lab/test_data_faults.py::test_a_database_restored_to_an_earlier_state_is_resynchronised",
         ),
@@ -217,7 +217,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "a hold.",
         (
             "unit/heartbeat/test_announcements.py::test_virtual_ips_are_announced_first_and_aliases_round_by_round",
-            "unit/preflight/test_address_conflicts.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
+            "unit/preflight/test_address_conflicts.py::test_probes_pass_a_switch_with_arp_inspection",
             f"{_ASKING}::test_waiting_gateway_probes_below_the_arp_rate_limit",
             f"{_ASKING}::test_hold_probes_rarely_except_around_the_lease_end",
             f"{_LAB}::test_known_neighbours_get_unicast_announcements",
@@ -249,9 +249,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "the wall clock, so it is restarted if it oversleeps. Every partition is write-protected, a new one as soon as "
         "it is detected.",
         (
-            "replication/test_write_fence.py::test_a_wall_clock_that_was_stepped_makes_no_lease_longer",
-            "replication/test_write_fence.py::test_what_was_begun_within_the_lease_is_not_committed_after_it",
-            "replication/test_checks.py::test_a_new_partition_has_no_guard_until_it_is_armed",
+            "replication/test_write_fence.py::test_wall_clock_step_does_not_extend_the_lease",
+            "replication/test_write_fence.py::test_transaction_begun_within_the_lease_cannot_commit_after_it",
+            "replication/test_checks.py::test_new_partition_is_unfenced_until_the_fence_is_armed",
             f"{_DATA}::test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain",
             "simulation/test_simulator.py::test_no_effect_depends_on_the_wall_clock",
             "lab/test_data_faults.py::test_a_stalled_replication_launcher_is_restarted",
@@ -397,8 +397,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Only one role of the other gateway may connect, from its address, with a pinned certificate. The role that "
         "applies changes may do nothing else, and undeclared triggers are refused.",
         (
-            "replication/test_access.py::test_nobody_else_comes_in_as_the_peer",
-            "replication/test_apply_role.py::test_who_applies_may_do_nothing_else",
+            "replication/test_access.py::test_peer_role_is_refused_from_other_clients",
+            "replication/test_apply_role.py::test_apply_role_has_no_other_privileges",
             "replication/test_checks.py::test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding",
         ),
         not_simulated="the simulator's databases have no roles, addresses or certificates",

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.arbiter import MAX_ANSWER_S
+from flask_hsmx_cluster.decision.arbiter import REPLY_TIMEOUT_S
 from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
 from flask_hsmx_cluster.decision.passive import ONLY_ARP_REASON
 from flask_hsmx_cluster.heartbeat.worker_clients import GRANT_MARGIN_S
@@ -42,7 +42,7 @@ def two_arbitrated_s(timing: Timing) -> float:
 
     One must notice that it is not heard, have an earlier question behind it, and ask.
     """
-    return timing.proof_s / 2 + VAIN_S + MAX_ANSWER_S + MAX_TWO_S
+    return timing.proof_s / 2 + VAIN_S + REPLY_TIMEOUT_S + MAX_TWO_S
 
 
 def one_arbitrated_s(timing: Timing, data: bool) -> float:

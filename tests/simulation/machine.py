@@ -233,7 +233,7 @@ class Machine:
             link_index={"lan0": DEVICE},
             references=frozenset({REFERENCE} if world.references else ()),
             on_handover_ended=self.handovers.append,
-            hear_additions=lambda _on: None,
+            watch_added_addresses=lambda _on: None,
             **anything,
         )
         self.runtime.machine = self

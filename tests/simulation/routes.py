@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from functools import cache
 from ipaddress import ip_interface, ip_network
 
-from flask_hsmx_cluster.linux.address_lease import AddressLease, SharedAddress, placed
+from flask_hsmx_cluster.linux.address_lease import AddressLease, SharedAddress, place_on_port
 from flask_hsmx_cluster.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
+from flask_hsmx_cluster.linux.ports import Port, PortAddress
 
 DEVICE = 1
 GUESTS = ip_network("10.0.0.0/24")
@@ -21,8 +21,10 @@ _RTA_OIF = 4
 @cache
 def on_port(address: str, own: str) -> SharedAddress:
     """Return a virtual IP as the shipped code places it beside the port's own address; "" is none."""
-    own_addresses = (HeldAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
-    return placed(ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses))
+    own_addresses = (PortAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
+    return place_on_port(
+        ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses)
+    )
 
 
 @cache

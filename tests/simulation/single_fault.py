@@ -124,7 +124,9 @@ def _of_an_agent(fault: Fault, site: bounds.Site) -> bounds.Fault:
     if fault.kind == "agent_restart":
         in_time = fault.lasts < int(fault.how) - IN_TIME_S  # kernels lease whole seconds
         return bounds.Fault.RESTART if in_time else bounds.Fault.AGENT_THAWED
-    taken_over_s = bounds.relieved_s(site.timing) + bounds.bound(bounds.Fault.AGENT_DEAD, site).none_s + WRONG_MOMENT_S
+    taken_over_s = (
+        bounds.addresses_gone_after_s(site.timing) + bounds.bound(bounds.Fault.AGENT_DEAD, site).none_s + WRONG_MOMENT_S
+    )
     return bounds.Fault.AGENT_DEAD if fault.lasts > taken_over_s else bounds.Fault.AGENT_THAWED
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.decision.bounds import Fault as Stated
 from flask_hsmx_cluster.decision.bounds import Site, bound
-from flask_hsmx_cluster.decision.evidence import LEARNED_S
+from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S
 from flask_hsmx_cluster.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.decision.model import NEVER, Timing
 from tests.repeats import thorough_after
@@ -35,7 +35,7 @@ LASTING = [
 #: A network whose carrier stays up and that reaches nobody moves the role within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
 #: By then each gateway knows who else is heard on its port, s.
-ACQUAINTED_S = LEARNED_S + 5
+ACQUAINTED_S = LEARNING_PERIOD_S + 5
 #: What strikes the other gateway for good, too, or is an operator's own decision.
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 

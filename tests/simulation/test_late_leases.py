@@ -34,7 +34,7 @@ def agent_ends(world: World, restart_s: int = 0, share: float = 1.0) -> float:
 
 def test_the_stated_bound_covers_every_lease_on_every_kernel() -> None:
     for lease_s in range(2, MAX_RESTART_S + 1):
-        assert lease_s + latest_s(lease_s) <= bounds.relieved_s(Timing(lease_s=lease_s))
+        assert lease_s + latest_s(lease_s) <= bounds.addresses_gone_after_s(Timing(lease_s=lease_s))
 
 
 @pytest.mark.parametrize("share", [0.73, 0.85, 1.0])

@@ -36,10 +36,12 @@ raise ValueError("sixth")
 """
 
 
-def said(to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
+def said(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
     read, write = os.pipe()
     found = os.fstat(write)
-    stream = f"{found.st_dev}:{found.st_ino}" if to_journal else "1:2"  # inherited, but standard error was redirected
+    stream = (
+        f"{found.st_dev}:{found.st_ino}" if logs_to_journal else "1:2"
+    )  # inherited, but standard error was redirected
     environment = {**os.environ, "JOURNAL_STREAM": stream}
     with os.fdopen(read) as output:
         process = subprocess.Popen([sys.executable, "-c", code], stderr=write, env=environment)
@@ -50,7 +52,7 @@ def said(to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
 
 
 def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
-    lines = said(to_journal=True)
+    lines = said(logs_to_journal=True)
     assert lines[:3] == ["<6>first\\nsecond", "<4>third", "<3>host: fourth"]
     assert lines[3] == "<3>The thread fifth has failed"
     failed = lines.index("<2>The process has failed")
@@ -60,7 +62,7 @@ def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
 
 
 @pytest.mark.parametrize("to_journal", [True, False])
-def test_a_guests_text_forges_no_line_and_a_database_error_shows_no_row(to_journal: bool) -> None:
+def test_a_guests_text_forges_no_line_and_a_database_error_shows_no_row(logs_to_journal: bool) -> None:
     code = r"""
 import logging
 from flask_hsmx_cluster import logs
@@ -72,7 +74,7 @@ try:
 except KeyError:
     raise ValueError(f"refused {guest}\nDETAIL:  Key (name)=(a\n{row}) already exists.")
 """
-    lines = said(to_journal, code)
+    lines = said(logs_to_journal, code)
     assert lines[0].endswith(r"Applied Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert lines[-1].endswith(r"ValueError: refused Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert all(line.isprintable() and "hunter2" not in line for line in lines)
@@ -84,12 +86,12 @@ from flask_hsmx_cluster import errors
 from flask_hsmx_cluster.core.cli import base
 base.print_error(errors.ConfigError("It is wrong.", "Correct it."))
 """
-    assert said(to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
-    assert said(to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
+    assert said(logs_to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
+    assert said(logs_to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
 
 
 def test_outside_the_journal_a_log_line_has_time_and_level() -> None:
-    lines = said(to_journal=False)
+    lines = said(logs_to_journal=False)
     assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond")
     assert lines[0][:2] == "20"
     assert lines[1].endswith(" WARNING flask_hsmx_cluster.test: third")

@@ -21,7 +21,7 @@ from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerIn
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.linux.clock import Moment
-from flask_hsmx_cluster.renewal.guide import Before, Guide
+from flask_hsmx_cluster.renewal.steps import Baseline, Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
 from flask_hsmx_cluster.settings.revisions import RevisionState, draft
 
@@ -47,11 +47,11 @@ def fill(store: NodeStore) -> None:
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"h" * 32, 1234.5, PEER))
     store.terms.reserve(12)
-    store.remember_standing(DataFreshness(True, True, WHEN, WHEN))
+    store.save_data_freshness(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))
-    before = Before(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
+    before = Baseline(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
     RenewalStore(store.file).save(
-        Guide(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN)
+        Renewal(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN)
     )
     with mock.patch.object(store_store, "wall_time", lambda: WHEN):
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
@@ -68,7 +68,7 @@ def contents(store: NodeStore) -> dict[str, Any]:
         "macs": store.peer_macs(),
         "pairing": store.pairing(),
         "term": store.terms.highest_reserved(),
-        "standing": store.standing(),
+        "standing": store.data_freshness(),
         "maintenance": store.maintenance_until(),
         "guide": RenewalStore(store.file).load(),
         "events": store.events(),

@@ -15,7 +15,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from .installation import PACKAGE, REPOSITORY, releases, write_entry_points
+from sample_app.lab.privileges import REPOSITORY
+
+from .installation import PACKAGE, releases, write_entry_points
 
 #: Longer messages are left out, bytes.
 MAX_MESSAGE_SIZE = 12_000

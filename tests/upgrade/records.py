@@ -31,7 +31,7 @@ CAUSE = Sentence("%(name)s is gone.", name="Café")
 
 
 def fill_history(archive: Archive) -> None:
-    archive.enter(RecordedCluster(CLUSTER, OWN, 3), drop=False)
+    archive.enter_cluster(RecordedCluster(CLUSTER, OWN, 3), drop=False)
     for node, role, peer_role in ((OWN, "active", "passive"), (PEER, "passive", "active")):
         event = {"id": 4, "at": WHEN, "kind": role, "severity": "warning", "text": CAUSE, "evidence": [CAUSE]}
         samples = (
@@ -45,10 +45,10 @@ def read_history(archive: Archive) -> dict[str, Any]:
     """Return all that a gateway reads of its history."""
     return {
         "cluster": archive.recorded_cluster(),
-        "events": archive.bodies(archive.revision_state()),
+        "events": archive.bodies(archive.headers()),
         "samples": [sample for node in (OWN, PEER) for sample in archive.samples_after(node, 0, 10)],
         "edges": archive.edges(OWN),
-        "graphs": archive.aggregated(AT, AT + 600, 300),
+        "graphs": archive.aggregate(AT, AT + 600, 300),
     }
 
 

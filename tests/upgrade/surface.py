@@ -33,6 +33,8 @@ from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.config import Config, ConfigVars
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.decision.model import (
     ArbiterUse,
     Cause,
@@ -48,10 +50,8 @@ from flask_hsmx_cluster.heartbeat import datagram
 from flask_hsmx_cluster.interfaces.config import NetworkInterface
 from flask_hsmx_cluster.networks.config import Alias, Network, Route
 from flask_hsmx_cluster.notify import webhook
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.peer import pairing, rpc
-from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.replication import schema
 from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP
 from flask_hsmx_cluster.settings.revisions import Revision, RevisionState, offer

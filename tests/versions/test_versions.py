@@ -29,9 +29,9 @@ SELECTED = (
     "tests/web/test_cli.py::test_status",
     "tests/web/test_settings_page.py::test_save",
     "tests/unit/test_translations.py::test_numbers_and_dates_are_written_as_the_reader_writes_them",
-    "tests/replication/test_pgoutput.py::test_what_a_real_server_sends",
-    "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
-    "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
+    "tests/replication/test_pgoutput.py::test_messages_of_a_real_server_are_decoded",
+    "tests/replication/test_access.py::test_certificates_in_the_home_directory_are_ignored",
+    "tests/replication/test_rejoin.py::test_diverged_rows_are_quarantined_and_replaced",
 )
 #: Generated schemas are formed, promoted, copied, resynced and compared.
 ONE_OF_A_KIND = ["tests/replication/test_generated_schemas.py", "tests/replication/test_prepare.py"]

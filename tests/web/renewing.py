@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from flask_hsmx_cluster.linux.clock import boot_time_s
-from flask_hsmx_cluster.renewal import manager as renewal_manager
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
-from flask_hsmx_cluster.renewal.guide import Before, GatewayFacts, Guide, Kind, checks, progress
+from flask_hsmx_cluster.renewal.status import build_status
+from flask_hsmx_cluster.renewal.steps import Baseline, GatewayReport, Kind, Renewal, check_failover, compute_progress
 
 OWN = "a" * 32
 PEER = "b" * 32
@@ -21,7 +21,7 @@ def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.
     return Certificate(f"{number:064x}", names, "CN=Example CA", min(end, int(time.time())) - 300 * DAY_S, end)
 
 
-def facts(node: str, name: str, **changes: Any) -> GatewayFacts:
+def facts(node: str, name: str, **changes: Any) -> GatewayReport:
     whole: dict[str, Any] = {
         "node_id": node,
         "name": name,
@@ -35,7 +35,7 @@ def facts(node: str, name: str, **changes: Any) -> GatewayFacts:
         "protocol_least": 1,
         **changes,
     }
-    return GatewayFacts(**whole)
+    return GatewayReport(**whole)
 
 
 class Renewing:
@@ -43,11 +43,11 @@ class Renewing:
 
     def __init__(self) -> None:
         self.facts = {OWN: facts(OWN, "gateway-a"), PEER: facts(PEER, "gateway-b", certificate=certificate(2, 20))}
-        self.guide: Guide | None = None
+        self.guide: Renewal | None = None
 
     def begin(self, kind: Kind) -> None:
-        before = Before.of(self.facts[PEER]), Before.of(self.facts[OWN])
-        self.guide = Guide(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
+        before = Baseline.of(self.facts[PEER]), Baseline.of(self.facts[OWN])
+        self.guide = Renewal(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
 
     def renew(self, node: str, **changes: Any) -> None:
         """Install and reboot, with what comes of it."""
@@ -58,13 +58,11 @@ class Renewing:
         now = time.time()
         guide = self.guide
         known = {node: info for node, info in self.facts.items() if node == OWN or not alone}
-        state = progress(guide, known, active, now) if guide else None
+        state = compute_progress(guide, known, active, now) if guide else None
         passive = next((node for node in known if node != active), "")
         against = (
-            checks(guide.kind, known.get(passive), known[active], guide.before, now)
+            check_failover(guide.kind, known.get(passive), known[active], guide.before, now)
             if guide and state and active and state.fails_over_now
             else ()
         )
-        return renewal_manager.status(
-            guide, state, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now
-        )
+        return build_status(guide, state, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now)

@@ -11,7 +11,7 @@ import pytest
 from flask import Flask, Response
 from werkzeug.serving import make_server
 
-from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..chromium import CHROMIUM, chromium
 from .conftest import PREFIX

@@ -21,7 +21,7 @@ from .fake_agent import CODE, FakeAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
-from .test_refusal import refused, stands_by, write_through_an_engine
+from .test_refusal import make_passive, refused, write_through_an_engine
 
 # What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -171,7 +171,7 @@ def test_a_refused_write_in_a_rest_resource_is_explained(
         def put(self) -> None:
             raise refused("deadlock detected", "40P01")
 
-    stands_by(agent)
+    make_passive(agent)
     app, api = embed(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
     api.add_resource(Voucher, "/voucher")
     answer = app.test_client().delete("/voucher")
@@ -186,7 +186,7 @@ def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(embed: A
         def delete(self) -> None:
             write_through_an_engine()
 
-    stands_by(agent)
+    make_passive(agent)
     app, api = embed(Api)
     api.errorhandler(Exception)(lambda error: ({"message": "sorry"}, 500))
     api.add_resource(Voucher, "/voucher")

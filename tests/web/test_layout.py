@@ -15,7 +15,7 @@ import flask_hsmx_cluster
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .scenes import pages, quarantine
-from .test_refusal import host, refused, stands_by
+from .test_refusal import host, make_passive, refused
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
@@ -90,7 +90,7 @@ def test_a_hosts_own_page_may_use_the_layouts_imports(make_app: Any, formed: Fak
 
 
 def test_a_refused_write_is_shown_in_a_layout_with_an_error_macro(make_app: Any, agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     app = app_with(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
     text = host(app, refused()).post("/voucher").text
     assert text.startswith("Hotel")

@@ -19,7 +19,7 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "network", *arguments], input=text)
 
 
-def held(agent: FakeAgent) -> dict[str, Any]:
+def stored_settings(agent: FakeAgent) -> dict[str, Any]:
     assert agent.settings is not None
     return agent.settings
 
@@ -33,9 +33,9 @@ def test_added_entries_are_listed(app: Flask, formed: FakeAgent) -> None:
         result = run(app, *arguments)
         assert result.exit_code == 0, result.output
         assert result.stdout.startswith("Saved as revision"), result.output
-    assert held(formed)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    assert held(formed)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
-    assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
+    assert stored_settings(formed)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
+    assert stored_settings(formed)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
+    assert stored_settings(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
     assert run(app, "list").stdout.splitlines() == [
         "network  10.20.0.1/16                 lan0            guests",
         "alias    10.0.0.7/32                  lan0            printers",
@@ -50,15 +50,15 @@ def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent)
     options = ("--advertise", "slaac", "--dns", "2001:db8:20::1")
     assert run(app, "add", "2001:db8:20::1/64", "lan0", *options).exit_code == 0
     row = {"address": "2001:db8:20::1/64", "port": "lan0", "name": ""}
-    assert held(formed)["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
+    assert stored_settings(formed)["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
     assert run(app, "list").stdout.splitlines()[1].strip() == (
         "router advertisements: guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago"
     )
     assert json.loads(run(app, "list", "--json").stdout)["entries"][0]["advertise"] == "slaac"
     assert run(app, "advertise", "2001:db8:20::1", "stateless-dhcp").exit_code == 0
-    assert held(formed)["networks"] == [{**row, "advertise": "stateless-dhcp"}]
+    assert stored_settings(formed)["networks"] == [{**row, "advertise": "stateless-dhcp"}]
     assert run(app, "advertise", "2001:db8:20::1", "none").exit_code == 0
-    assert held(formed)["networks"] == [row]
+    assert stored_settings(formed)["networks"] == [row]
     assert len(run(app, "list").stdout.splitlines()) == 1
     refused = run(app, "advertise", "2001:db8:20::2", "slaac")
     assert refused.exit_code == 1
@@ -68,16 +68,20 @@ def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent)
 def test_aliases_are_imported_and_removed(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert [alias["address"] for alias in held(formed)["aliases"]] == ["10.0.0.7/32", "10.0.0.8/24", "2001:db8::7/128"]
-    assert held(formed)["aliases"][0]["note"] == "third floor"
+    assert [alias["address"] for alias in stored_settings(formed)["aliases"]] == [
+        "10.0.0.7/32",
+        "10.0.0.8/24",
+        "2001:db8::7/128",
+    ]
+    assert stored_settings(formed)["aliases"][0]["note"] == "third floor"
     assert run(app, "remove", "10.0.0.8", "2001:db8::7").exit_code == 0
-    assert [alias["address"] for alias in held(formed)["aliases"]] == ["10.0.0.7/32"]
+    assert [alias["address"] for alias in stored_settings(formed)["aliases"]] == ["10.0.0.7/32"]
 
 
 def test_two_thousand_aliases_are_imported_at_once(app: Flask, formed: FakeAgent) -> None:
     text = "\n".join(f"10.50.{at // 250}.{at % 250 + 1}" for at in range(MAX_ALIASES))
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert len(held(formed)["aliases"]) == MAX_ALIASES
+    assert len(stored_settings(formed)["aliases"]) == MAX_ALIASES
     more = run(app, "add-alias", "10.60.0.1", "lan0")
     assert more.exit_code == 1
     assert "At most 2000 entries" in more.stderr
@@ -118,7 +122,7 @@ def test_import_refuses_a_binary_file(app: Flask, formed: FakeAgent, tmp_path: P
     result = run(app, "import-aliases", str(file), "--port", "lan0")
     assert result.exit_code == 1
     assert "as text in UTF-8" in result.output
-    assert held(formed).get("aliases") is None
+    assert stored_settings(formed).get("aliases") is None
 
 
 def test_network_commands_are_refused_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
@@ -126,11 +130,11 @@ def test_network_commands_are_refused_outside_a_cluster(app: Flask, agent: FakeA
 
 
 def test_settings_command_lists_the_network_entries(app: Flask, formed: FakeAgent) -> None:
-    held(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    held(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
+    stored_settings(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
+    stored_settings(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
     output = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
     assert "Network 10.20.0.1/16:" in output
     assert "guests" in output
     assert "IP alias" in output
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
-    assert held(formed)["aliases"], "what is not edited stays"
+    assert stored_settings(formed)["aliases"], "what is not edited stays"

@@ -11,7 +11,7 @@ from click.testing import Result
 from flask import Flask
 from flask.testing import FlaskClient
 
-from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.core.settings.notify import Target
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.rpc.request import Argument, ControlRequest
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.firewall.manager import _named as named_peers
+from flask_hsmx_cluster.firewall.manager import _parse_peer_addresses as named_peers
 from flask_hsmx_cluster.web import api
 
 from .conftest import PREFIX

@@ -60,7 +60,7 @@ def raise_(error: Exception) -> str:
     raise error
 
 
-def stands_by(agent: FakeAgent) -> None:
+def make_passive(agent: FakeAgent) -> None:
     agent.form()
     assert agent.settings is not None
     agent.settings["virtual_ips"].append({"address": "2001:db8::5/64", "port": "lan0"})
@@ -69,7 +69,7 @@ def stands_by(agent: FakeAgent) -> None:
 
 
 def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     answer = host(app, refused()).post("/voucher", data={"count": 5})
     assert answer.status_code == 409
     assert answer.headers["Cache-Control"] == "no-store"
@@ -83,7 +83,7 @@ def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> N
 
 @pytest.mark.parametrize("how", [{"json": {}}, {"headers": {"Accept": "application/json"}}])
 def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
-    stands_by(agent)
+    make_passive(agent)
     answer = host(app, refused()).post("/voucher", **how)
     assert answer.status_code == 409
     assert answer.json["error"]["code"] == "not_active"
@@ -105,7 +105,7 @@ def test_refusal_that_bypasses_error_handlers_gets_the_page(
             after_this_request(lambda _response: raise_(refused()))
         return "sold"
 
-    stands_by(agent)
+    make_passive(agent)
     if where == "after_request":
         app.after_request(lambda _response: raise_(refused()))
     app.add_url_rule("/voucher", view_func=view)
@@ -122,7 +122,7 @@ def test_the_app_keeps_its_own_methods(make_app: Callable[..., Flask]) -> None:
 
 
 def test_a_late_refusal_has_the_hosts_headers(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     app = make_app(TESTING=False)
     app.after_request(lambda response: response.headers.add("Access-Control-Allow-Origin", "*") or response)
     error = RuntimeError("no voucher")
@@ -134,7 +134,7 @@ def test_a_late_refusal_has_the_hosts_headers(make_app: Callable[..., Flask], ag
 
 
 def test_refused_write_sends_a_signal(app: Flask, agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     received: list[tuple[object, object]] = []
 
     def record_signal(sender: object, active: object) -> None:
@@ -170,7 +170,7 @@ def test_write_fence_errors_are_distinguished_from_other_errors() -> None:
 
 def test_psycopgs_own_error_is_handled(app: Flask, agent: FakeAgent) -> None:
     errors = pytest.importorskip("psycopg.errors", reason="needs libpq")
-    stands_by(agent)
+    make_passive(agent)
     assert host(app, errors.ReadOnlySqlTransaction(GUARD)).post("/voucher").status_code == 409
 
 
@@ -188,7 +188,7 @@ def test_other_database_errors_reach_the_hosts_handler(make_app: Callable[..., F
 
 @pytest.mark.parametrize("when", ["before", "after"])
 def test_hosts_own_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
-    stands_by(agent)
+    make_passive(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
@@ -220,7 +220,7 @@ def test_the_hosts_session_is_rolled_back_before_its_layout_reads(
         def rollback(self) -> None:
             self.done.append("rollback")
 
-    stands_by(agent)
+    make_passive(agent)
     database = Database()
     app = make_app(db=database)
     app.context_processor(lambda: {"reads": database.done.append("reads")})
@@ -229,14 +229,14 @@ def test_the_hosts_session_is_rolled_back_before_its_layout_reads(
 
 
 def test_a_layout_that_fails_does_not_hide_the_reason(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     answer = host(make_app(HSMX_CLUSTER_BASE_TEMPLATE="missing.html"), refused()).post("/voucher")
     assert answer.status_code == 409
     assert 'href="http://10.0.0.100/"' in answer.text
 
 
 def test_the_style_sheet_is_found_wherever_the_blueprint_is(tmp_path: Any, agent: FakeAgent) -> None:
-    stands_by(agent)
+    make_passive(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True, register_blueprint=False)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")

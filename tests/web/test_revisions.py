@@ -14,9 +14,9 @@ from flask import Flask
 
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
 from flask_hsmx_cluster.firewall.named_ports import Need, PortReference
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import differences
 
 from ..unit.gateways import LAN_ADDRESS, World, hold_s, in_memory, without_real_links

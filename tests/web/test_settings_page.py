@@ -14,7 +14,7 @@ import pytest
 import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.text import status as words
-from flask_hsmx_cluster.web.diagram import diagram
+from flask_hsmx_cluster.web.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
@@ -74,17 +74,17 @@ def test_guest_network_is_not_shown_as_cut_when_the_peer_is_off(formed: FakeAgen
     status = formed.verb_status()
     status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
     status["peer"]["role"] = "unknown"
-    drawn = diagram(status)["network"]
+    drawn = draw_diagram(status)["network"]
     assert (drawn["state"], drawn["peer_state"]) == ("up", "down")
     status["peer"]["role"] = "passive"  # heard over a cable of its own: the network between them is cut
-    assert diagram(status)["network"]["state"] == "down"
+    assert draw_diagram(status)["network"]["state"] == "down"
 
 
 def test_address_refused_by_the_kernel_is_not_shown_as_answering(formed: FakeAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     status = formed.verb_status() | {"virtual_ips": vips}
-    assert "gateway-a answers on 10.0.0.100." in words.details(status)
-    assert "gateway-a answers on no virtual IP." in words.details({**status, "virtual_ips": vips[1:]})
+    assert "gateway-a answers on 10.0.0.100." in words.list_details(status)
+    assert "gateway-a answers on no virtual IP." in words.list_details({**status, "virtual_ips": vips[1:]})
 
 
 def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:

@@ -8,7 +8,7 @@ from flask.testing import FlaskClient
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, cluster_settings
-from .test_network_cli import held
+from .test_network_cli import stored_settings
 from .test_spelling import ROWS, TABLE
 
 
@@ -20,9 +20,9 @@ def test_alias_list_is_imported(client: FlaskClient, formed: FakeAgent, make_app
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert post(viewer, "aliases", lines=TABLE).status_code == 403
     assert post(client, "aliases", lines=TABLE, dry_run=True).json["aliases"] == [{**row, "line": 3} for row in ROWS]
-    assert "aliases" not in held(formed)
+    assert "aliases" not in stored_settings(formed)
     assert post(client, "aliases", lines=TABLE).json["revision"] == 2
-    assert held(formed)["aliases"] == ROWS
+    assert stored_settings(formed)["aliases"] == ROWS
 
 
 def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeAgent) -> None:
@@ -34,9 +34,9 @@ def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeA
     ]
     wanted["routes"] = [{"destination": "10.77.0.0 255.255.0.0", "via": "\u00a010.0.0.9"}]
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
-    assert held(formed)["aliases"] == ROWS
-    assert held(formed)["advanced"]["heartbeat_ms"] == 200
-    assert held(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
+    assert stored_settings(formed)["aliases"] == ROWS
+    assert stored_settings(formed)["advanced"]["heartbeat_ms"] == 200
+    assert stored_settings(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
     wanted["aliases"][1]["port"] = "back0"
     (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
     assert finding["field"] == "aliases.1.address"
@@ -46,7 +46,7 @@ def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeA
 def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAgent) -> None:
     wanted = {**cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
-    assert held(formed)["aliases"] == ROWS
+    assert stored_settings(formed)["aliases"] == ROWS
     wanted["aliases"] = [{"address": "10.1.0.1-10.1.7.0", "port": "lan0"}] * 2000
     assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
 

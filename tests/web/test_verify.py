@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable
+from flask_hsmx_cluster.peer.text import plan_replace
 from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
-from flask_hsmx_cluster.text import status as words
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent, compared, comparing, data_status, peer_status
@@ -124,7 +124,7 @@ def test_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeA
 
 def test_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
     page = get_page(client, PREFIX + "/replace")
-    for line in words.replace_plan(peer_silent.verb_status()):
+    for line in plan_replace(peer_silent.verb_status()):
         assert line in page
     answer = client.post(PREFIX + "/replace")
     assert answer.status_code == 422

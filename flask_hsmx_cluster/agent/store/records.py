@@ -51,7 +51,7 @@ def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
 
 def revision_row(revision: Revision) -> m.SettingsRevision:
     """Return the rows of a revision. The tables are flatter than the dict form, and omit no default."""
-    data = revision.to_dict()
+    data: Json = dict(revision.to_dict())
     data |= data.pop("settings")
     references = [{"address": address} for address in data.pop("advanced")["references"]]
     data |= vars(revision.settings.advanced) | {"references": references}

@@ -145,7 +145,7 @@ class NodeStore:
             self.peer(),
             self.pairing(),
             self.terms.highest_reserved(),
-            self.standing(),
+            self.data_freshness(),
             self.joining(),
             self.maintenance_until(),
             self.peer_macs(),
@@ -466,16 +466,16 @@ class NodeStore:
 
     # -- data freshness ---------------------------------------------------------------------------------------
 
-    def standing(self) -> DataFreshness:
+    def data_freshness(self) -> DataFreshness:
         """Return how fresh this gateway's data was, compared with the peer's."""
         with self.file.session() as session:
             row = session.get(m.DataStanding, 1)
             return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
 
-    def remember_standing(self, standing: DataFreshness) -> None:
+    def save_data_freshness(self, data_freshness: DataFreshness) -> None:
         """Store how fresh this gateway's data is, compared with the peer's."""
         with self.file.session() as session:
-            session.merge(m.DataStanding(id=1, **vars(standing)))
+            session.merge(m.DataStanding(id=1, **vars(data_freshness)))
 
     # -- maintenance and events -------------------------------------------------------------------------------
 

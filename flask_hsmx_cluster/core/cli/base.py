@@ -23,7 +23,7 @@ import click
 from flask.cli import AppGroup, with_appcontext
 
 from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
-from ...logs import to_journal
+from ...logs import logs_to_journal
 from ..i18n.formats import escape_controls
 from ..rpc.request import ControlRequest, Reply
 from ..web.state import state
@@ -175,7 +175,7 @@ def print_json(data: object) -> None:
 
 
 def print_error(error: ClusterError) -> None:
-    priority = "<3>" if to_journal() else ""  # syslog priority for journald
+    priority = "<3>" if logs_to_journal() else ""  # syslog priority for journald
     echo(f"{priority}Error: {error.message}", err=True)
     if isinstance(error, ChecksFailed):
         for finding in error.findings:

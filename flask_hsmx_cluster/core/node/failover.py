@@ -170,7 +170,7 @@ class FailoverManager(Manager):
         obstacle = next(filter(None, (manager.failback_obstacle() for manager in self._managers)), "")
         if not obstacle and not (readiness := self._readiness.watch(self._heartbeat.snapshot())).ready:
             obstacle = Sentence("a failover is not proven to work (%(reasons)s)", reasons=joined(readiness.reasons()))
-        self._heartbeat.block_return(obstacle)
+        self._heartbeat.block_failback(obstacle)
         return obstacle or "a failback is allowed"
 
 

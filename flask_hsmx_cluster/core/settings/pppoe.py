@@ -18,8 +18,8 @@ MAX_CONNECTIONS = 16
 #: Lowest, usual and highest MTU, bytes.
 MTU = (576, 1492, 1500)
 #: Longest user name, password and other text, bytes: what pppd takes.
-LONGEST = 200
-_Text = Annotated[str, printable(LONGEST)]
+MAX_TEXT_LENGTH = 200
+_Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
 
 
 @dataclass(frozen=True)
@@ -62,7 +62,7 @@ class Connection:
         if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9_.:@-]{0,14}", connection.port):
             raise ConfigError(f"{connection.name}: the interface name is invalid.")
         for key in ("user", "password", "service", "concentrator"):
-            if len(getattr(connection, key).encode()) > LONGEST:
+            if len(getattr(connection, key).encode()) > MAX_TEXT_LENGTH:
                 raise ConfigError(f"{connection.name}: the {key} is too long or contains unprintable characters.")
         if not MTU[0] <= connection.mtu <= MTU[2]:
             raise ConfigError(f"{connection.name}: the MTU must be from 576 to 1500.")

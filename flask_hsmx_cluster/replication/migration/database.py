@@ -166,13 +166,13 @@ class Migrator:
         """
         setup = self._replicator.setup
         with self._open_peer() as peer:
-            unreplicated = [name for name in subscriptions.never_shared(own, peer) if _has_rows(own, name)]
+            unreplicated = [name for name in subscriptions.never_shared_tables(own, peer) if _has_rows(own, name)]
         if unreplicated:
             with own.transaction():
                 archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
-        only_followed = subscriptions.only_followed(own)
+        was_only_passive = subscriptions.was_only_passive(own)
         subscriptions.pause(own)
-        if only_followed or state.is_unwritten(own):
+        if was_only_passive or state.is_unwritten(own):
             return True
         own_lsn = fetch_one(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         slots = [
@@ -310,7 +310,7 @@ class Migrator:
         own = self._replicator.connection()
         yield from state.skipped_step_findings(own, self._gateway_names()[0])
         shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
-        yield from map(checks.being_copied, sorted(subscriptions.uncopied(own, shared)))
+        yield from map(checks.pending_copy_finding, sorted(subscriptions.uncopied_tables(own, shared)))
 
     def _read_own_state(self) -> MigrationState:
         own_state = state.read_state(self._replicator.connection())
@@ -333,7 +333,7 @@ class Migrator:
 
 
 def _has_rows(connection: Connection, name: Name) -> bool:
-    return bool(row_counts.populated(connection, [table(*name).as_string(connection)]))
+    return bool(row_counts.tables_with_rows(connection, [table(*name).as_string(connection)]))
 
 
 def _already_running_error(name: str) -> RequestRefused:

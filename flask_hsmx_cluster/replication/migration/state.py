@@ -10,7 +10,7 @@ from typing import Final
 from ...errors import ConfigError, Finding
 from ...sentence import Sentence
 from ...values import read
-from ..catalog import SchemaMismatch, Wanted, describe
+from ..catalog import SchemaMismatch, TableSpec, describe
 from ..connections import Connection, fetch_one
 from ..names import SCHEMA
 from ..rules import Local, rule_for
@@ -77,7 +77,7 @@ def exchange_steps(own: Connection, active: Connection) -> MigrationState | None
         taken = fetch_one(own, "SELECT ARRAY(SELECT revision FROM hsmx_cluster.migration_step ORDER BY 1)")
         active.execute("SELECT hsmx_cluster.report_steps(%s::text[])", (taken,))
     if state is not None and state.new_tables:
-        for table in describe(own, [Wanted(*name) for name in state.new_tables]).values():
+        for table in describe(own, [TableSpec(*name) for name in state.new_tables]).values():
             if table.logged:
                 own.execute(_ADOPT, (table.oid,))
     return state

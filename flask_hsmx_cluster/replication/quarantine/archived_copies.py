@@ -15,7 +15,7 @@ from psycopg import sql
 from ...errors import RequestRefused
 from ...sentence import Sentence
 from .. import owner_rights
-from ..catalog import Name, SharedTable, Wanted, describe
+from ..catalog import Name, SharedTable, TableSpec, describe
 from ..connections import Connection, fetch_one, table
 from ..row_sql import identifiers, listed
 from ..schema import let_owners_read
@@ -50,7 +50,7 @@ def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "
 
     :param stamp: sets them apart from other copies of the same tables.
     """
-    for source in describe(connection, [Wanted(*name) for name in names]).values():
+    for source in describe(connection, [TableSpec(*name) for name in names]).values():
         _copy_table(connection, source, stamp)
     let_owners_read(connection)
 

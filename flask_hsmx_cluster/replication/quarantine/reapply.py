@@ -16,7 +16,7 @@ import psycopg
 from ...errors import ClusterError, DataConflict, RequestRefused
 from ...sentence import Sentence
 from .. import owner_rights
-from ..catalog import Name, Wanted, describe
+from ..catalog import Name, TableSpec, describe
 from ..connections import failures
 from ..owner_rights import Owner, Owners
 from ..scope import Scope
@@ -96,7 +96,7 @@ class Reapplier:
             remedy = Sentence("Export the row and enter it again.")
             if declared is None or declared.kind == "local":
                 raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=name[1]), remedy)
-            table = describe(self._active, [Wanted(*name)]).get(name)
+            table = describe(self._active, [TableSpec(*name)]).get(name)
             if table is None:
                 detail = Sentence("the table no longer exists")
                 message = Sentence("%(name)s no longer fits the table: %(detail)s", name=name[1], detail=detail)

@@ -40,8 +40,7 @@ from ..pgoutput import (
     lsn_to_int,
 )
 from ..row_sql import Key
-from .filter import VALUE_FIELDS, Filter, Operation, State, ValueField
-from .filter import Values as Values
+from .filter import VALUE_FIELDS, Filter, Operation, State, ValueField, Values
 
 #: Messages that are fetched from the server at once; one may be a row of 1 MB.
 FETCH_MESSAGES: Final = 200

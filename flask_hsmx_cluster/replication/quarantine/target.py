@@ -63,7 +63,7 @@ class Target:
     def __init__(self, active: Connection, table: SharedTable, declared: TableScope) -> None:
         self.table = table
         self.declared = declared
-        self.search_path = search_path.of_table(active, table.oid)
+        self.search_path = search_path.search_path_of(active, table.oid)
         self._active = active
         self._escaping = pq.Escaping(active.pgconn)
         self._name = table.identifier.as_string(active)

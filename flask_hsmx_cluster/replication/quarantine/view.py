@@ -12,7 +12,7 @@ from typing import Final
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ...sentence import Sentence
-from ..catalog import Name, SharedTable, Wanted, describe
+from ..catalog import Name, SharedTable, TableSpec, describe
 from ..config import ReplicatorConfig
 from ..connections import Connection, failures, fetch_one
 from ..names import SCHEMA
@@ -120,7 +120,7 @@ class Labels:
     def add(self, row: QuarantinedRow) -> QuarantinedRow:
         name = row.schema_name, row.table_name
         if name not in self._tables:
-            self._tables[name] = describe(self._own, [Wanted(*name)]).get(name)
+            self._tables[name] = describe(self._own, [TableSpec(*name)]).get(name)
         declared = self._scope.find(*name)
         versions = [row.old_row, row.new_row]
         if row.key and not any(versions):

@@ -22,7 +22,7 @@ from ...web import forms
 from ...web.access import needs
 from ...web.form_fields import required
 from ...web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
-from ...web.page import Answer, demand, json_error, may_administer, page, send, show_message
+from ...web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ..api import STATUS, QuarantineCount
 from ..verdict import overall_verdict, table_verdict
 from ..web import has_database
@@ -131,7 +131,7 @@ def _return_link(node: str) -> _ReturnLink:
     return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
 
 
-def _redirect_to_list(node: str) -> Answer:
+def _redirect_to_list(node: str) -> PageResponse:
     return redirect(_return_link(node)["list_url"], 303)
 
 
@@ -186,7 +186,7 @@ def _parse_id(field: str | None) -> int:
 
 
 @needs("view")
-def show_quarantine() -> Answer:
+def show_quarantine() -> PageResponse:
     """List a gateway's quarantined rows."""
     status = send(GetStatus())
     gateways = _list_gateways(status)
@@ -223,7 +223,7 @@ def show_quarantine() -> Answer:
 
 
 @needs("view")
-def show_change() -> Answer:
+def show_change() -> PageResponse:
     """Show one row with its values, before and after."""
     status = send(GetStatus())
     node = request.args.get("node", "")
@@ -253,10 +253,10 @@ def _list_companions(row: api.Change, node: str) -> list[api.Change]:
 
 
 @needs("administer")
-def reapply_change() -> Answer:
+def reapply_change() -> PageResponse:
     """Reapply a change's transaction on the active gateway. On a conflict, show both values and ask."""
     form = ReapplyForm()
-    demand(form)
+    require_valid_form(form)
     node = form.node.data or ""
     row = _parse_id(form.row_id.data)
     overwrite_offered = form.overwrite.data == "1"
@@ -271,7 +271,7 @@ def reapply_change() -> Answer:
     return _redirect_to_list(node)
 
 
-def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str) -> Answer:
+def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str) -> PageResponse:
     status = send(GetStatus())
     change = send(api.GetChange(row_id=row, node=node))
     overwrite_form = ReapplyForm(
@@ -294,7 +294,7 @@ def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str
 
 
 @needs("view")
-def export_changes() -> Answer:
+def export_changes() -> PageResponse:
     return _export_file(request.args.get("format", ""))
 
 
@@ -316,29 +316,29 @@ def _export_file(file_format: str) -> Response:
 
 
 @needs("view")
-def show_comparison() -> Answer:
+def show_comparison() -> PageResponse:
     """Show the progress of the comparison, or its last result."""
     return page("verify", status=send(GetStatus()), **_comparison_context())
 
 
 @needs("administer")
-def start_comparison() -> Answer:
+def start_comparison() -> PageResponse:
     """Begin a comparison."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(api.StartComparison())
     return redirect(url_for(".verify_page"), 303)
 
 
 @needs("administer")
-def start_repair() -> Answer:
+def start_repair() -> PageResponse:
     """Begin to repair the rows that differ."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     send(api.StartRepair())
     return redirect(url_for(".verify_page"), 303)
 
 
 @needs("view")
-def show_comparison_progress() -> Answer:
+def show_comparison_progress() -> PageResponse:
     """Return the part of the page that changes."""
     return render_template("hsmx_cluster/parts/verify.html", **_comparison_context())
 
@@ -363,7 +363,7 @@ def _comparison_context() -> dict[str, object]:
 
 
 @needs("view")
-def show_archives() -> Answer:
+def show_archives() -> PageResponse:
     """List a gateway's archives."""
     status = send(GetStatus())
     gateways = _list_gateways(status)
@@ -382,7 +382,7 @@ def show_archives() -> Answer:
 
 
 @needs("administer")
-def confirm_archive_deletion() -> Answer:
+def confirm_archive_deletion() -> PageResponse:
     """Ask for confirmation."""
     return _render_deletion_form(
         DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", "")
@@ -390,20 +390,20 @@ def confirm_archive_deletion() -> Answer:
 
 
 @needs("administer")
-def delete_archive() -> Answer:
+def delete_archive() -> PageResponse:
     """Delete an archive."""
     form = DeleteArchiveForm()
     node = request.form.get("node", "")
     name = request.form.get("name", "")
     if not form.validate_on_submit() and form.sure.errors and not form.expired():
         return _render_deletion_form(form, node, name)
-    demand(form)
+    require_valid_form(form)
     archive = send(api.DeleteArchive(name=name[:63], node=node))
     show_message(_("Deleted: %(what)s.", what=text.format_archive_size(archive)))
     return redirect(url_for(".aside", node=node), 303)
 
 
-def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Answer:
+def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> PageResponse:
     status = send(GetStatus())
     archive = next((archive for archive in send(api.ListArchives(node=node))["sets"] if archive["name"] == name), None)
     if archive is None:
@@ -423,7 +423,7 @@ def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Answ
 
 
 @needs("administer")
-def confirm_bulk_action() -> Answer:
+def confirm_bulk_action() -> PageResponse:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
     status = send(GetStatus())
     node = request.args.get("node", "")
@@ -467,9 +467,9 @@ def confirm_bulk_action() -> Answer:
 
 
 @needs("administer")
-def start_bulk_action() -> Answer:
+def start_bulk_action() -> PageResponse:
     """Start a bulk job. Its progress appears above the list."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     node = request.form.get("node", "")
     action, _wording = _parse_action(request.form.get("action", ""))
     only = _clipped_filter(request.form)
@@ -499,16 +499,16 @@ def _parse_selected_ids(fields: MultiDict[str, str]) -> list[int]:
 
 
 @needs("administer")
-def stop_bulk_action() -> Answer:
+def stop_bulk_action() -> PageResponse:
     """Stop the bulk job. Finished batches stay applied."""
-    demand(forms.ActionForm())
+    require_valid_form(forms.ActionForm())
     node = request.form.get("node", "")
     send(api.StopBulkAction(node=node))
     return _redirect_to_list(node)
 
 
 @needs("view")
-def show_bulk_progress() -> Answer:
+def show_bulk_progress() -> PageResponse:
     """Return the part of the page that changes."""
     node = request.args.get("node", "")
     return render_template(

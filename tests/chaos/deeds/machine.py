@@ -13,7 +13,7 @@ from tests.bench.data_lab import server_of
 
 from .. import clocks
 from ..site import Site
-from .deed import Deeds, Do, require_power, end_programs, start
+from .deed import Deeds, Do, end_programs, require_power, start
 
 #: Steps of a wall clock, s.
 _STEPS = (-400 * 86400, -86400, -3600, -5, 5, 3600, 86400, 400 * 86400)

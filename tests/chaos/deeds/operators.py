@@ -7,7 +7,7 @@ import itertools
 from sample_app.lab import Gateway, join
 
 from ..site import Site, change_settings
-from .deed import Deeds, require_power, nothing
+from .deed import Deeds, nothing, require_power
 
 #: IP aliases that are added. What frames were built for once is kept: each time it is another one.
 _next_alias = itertools.cycle(f"10.0.0.{number}/24" for number in range(101, 200))

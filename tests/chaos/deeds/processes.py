@@ -13,7 +13,7 @@ from sample_app.lab import Gateway, LabError
 from tests.etcd import LabArbiter
 
 from ..site import MONITOR, Site
-from .deed import Deeds, Do, require_power, nothing, start_again
+from .deed import Deeds, Do, nothing, require_power, start_again
 from .operators import add_alias, remove_alias
 
 _KILL = signal.SIGKILL

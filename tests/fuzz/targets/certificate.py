@@ -8,7 +8,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from flask_hsmx_cluster.renewal.certificate import Certificate
-from flask_hsmx_cluster.renewal.probe import NotSeen, parse
+from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse
 from tests.unit.renewal.test_probe import make
 
 from ..target import Target
@@ -26,7 +26,7 @@ class Fuzzed(Target):
     def take(self, data: bytes) -> bool:
         try:
             found = parse(data)
-        except NotSeen:
+        except CertificateUnavailable:
             return False
         Certificate.from_dict(found.as_dict())
         return True

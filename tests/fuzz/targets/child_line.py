@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.agent.workers import ArbiterProcess, ReplicatorProcess, ServicesProcess, WorkerProcess
+from flask_hsmx_cluster.agent.workers import WorkerProcess
+from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
+from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.worker import LONGEST_LINE
 
 from ..target import Broken, Target, line
@@ -65,7 +68,7 @@ class Fuzzed(Target):
                 prompt.waiting = [data + b"\n"]
                 link._prompt, link._lines = prompt, b""  # type: ignore[assignment]
                 for event in hand.receive() or ():
-                    self._of.runtime.tell(event)
+                    self._of.runtime.dispatch(event)
                 if len(link._lines) > LONGEST_LINE:
                     raise Broken("a line without end fills the memory")
             self._of.now += 0.01

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.heartbeat.datagram import LONGEST, Codec, EvictionNotice
+from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE, Codec, EvictionNotice
 
 from ..target import Broken, Target
 from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Heartbeats, _Counting
@@ -12,7 +12,7 @@ from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Heartbeats, _Co
 
 class Fuzzed(Target):
     name = "datagram"
-    longest = LONGEST + 64
+    longest = MAX_SIZE + 64
     words = (b"HX\1\1", CLUSTER, A, B, b"incarn-B", b"incarn-A", bytes(8), b"\xff" * 8)
 
     def __init__(self) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import repeat
 
+from flask_hsmx_cluster.core.settings.notify import Target as Told
 from flask_hsmx_cluster.notify import mail, webhook
-from flask_hsmx_cluster.notify.config import Target as Told
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed, PartlyDelivered
 from tests.unit.notify.test_delivery import MESSAGE
 

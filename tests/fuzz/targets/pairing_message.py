@@ -6,7 +6,7 @@ import base64
 from collections.abc import Hashable
 
 from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.invitation import InvitationManager
 from flask_hsmx_cluster.peer.pairing import MAX_SESSIONS
 from tests.unit.gateways import settings_of_one
 
@@ -46,7 +46,7 @@ class Fuzzed(Target):
         return self._of.stored(*EVENTS)
 
     def check_bounds(self) -> None:
-        offerer = self._of.world.a.agent.get(Creator)._offerer
+        offerer = self._of.world.a.agent.get(InvitationManager)._offerer
         if offerer is not None and len(offerer._sessions) > MAX_SESSIONS:
             raise Broken("joiners fill the memory")
 

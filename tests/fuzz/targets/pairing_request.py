@@ -10,7 +10,7 @@ from typing import Any
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.invitation import InvitationManager
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
 
@@ -97,7 +97,7 @@ class Fuzzed(Target):
 
     def check_bounds(self) -> None:
         self._of.check_bounds()
-        offerer = self._of.world.a.agent.get(Creator)._offerer
+        offerer = self._of.world.a.agent.get(InvitationManager)._offerer
         if offerer is not None and len(offerer._sessions) > pairing.MAX_SESSIONS:
             raise Broken("joiners fill the memory")
 

@@ -8,7 +8,7 @@ from collections.abc import Hashable
 from ipaddress import IPv6Address
 from typing import Any
 
-from flask_hsmx_cluster.heartbeat.router_advertiser import OTHERS_KEPT, AdvertisedPort, Advertiser
+from flask_hsmx_cluster.heartbeat.router_advertiser import MAX_OTHER_ROUTERS, AdvertisedPort, Advertiser
 from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, parse
 
 from ..target import Broken, Target
@@ -66,5 +66,5 @@ class Fuzzed(Target):
         return tuple(port.others.items()), port.due
 
     def check_bounds(self) -> None:
-        if len(self._of._ports["lan0"].others) > OTHERS_KEPT:
+        if len(self._of._ports["lan0"].others) > MAX_OTHER_ROUTERS:
             raise Broken("other routers fill the memory")

@@ -68,7 +68,7 @@ class Fuzzed(Target):
         if model.from_dict(json.loads(json.dumps(model.to_dict(found)))) != found:
             raise Broken("settings are not what they were when they are told again")
         if not any(one.blocking for one in [*rules.check(found, _PORTS), *rules.missing(found)]):
-            topology.watched_of(found), topology.advertised_of(found)
+            topology.watched_addresses(found), topology.advertisements_by_port(found)
             for node in found.nodes:
                 list(peers_of(found, node.node_id))
         return True

@@ -9,13 +9,13 @@ from __future__ import annotations
 import hmac
 import time
 
-from flask_hsmx_cluster.heartbeat.datagram import _HEADER, LONGEST, SHORTEST
+from flask_hsmx_cluster.heartbeat.datagram import _HEADER, MAX_SIZE, MIN_SIZE
 
 from ..target import Target
 from .heartbeats import BEAT, KEY, TAGS, Heartbeats
 
 _PASSES_S = (0.0, 0.001, 0.05, 0.1, 0.5, 3.0, 100.0, 1e6)
-_MOST = LONGEST - 32
+_MOST = MAX_SIZE - 32
 
 
 class Fuzzed(Target):
@@ -45,7 +45,7 @@ class Fuzzed(Target):
                 tag = TAGS["ethernet" if how & 16 else "sync"]
                 true = of.other.encode(BEAT, tag, of.now)[:-32]
                 signed = told if how & 8 else true[: _HEADER.size] + told
-                signed = signed[:_MOST].ljust(SHORTEST - 32, b"\0")
+                signed = signed[:_MOST].ljust(MIN_SIZE - 32, b"\0")
                 message = signed + hmac.digest(KEY, signed, "sha256")
                 frame = bytes(12) + b"\x88\xb5" + len(message).to_bytes(2, "big") + message
                 began = time.thread_time()

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from .cores import all_cores
-from .court import MINUTES, SEEDS, Court
+from .court import MINUTES, SEEDS, MutationRunner
 from .draw import draw
 
 
@@ -32,7 +32,7 @@ def main() -> int:
     if unknown := set(options.names) - {core.name for core in cores}:
         parser.error(f"no such broken core: {', '.join(sorted(unknown))}")
     chosen = [core for core in cores if not options.names or core.name in options.names]
-    court = Court(options.seeds, options.minutes, scenarios=not options.no_scenarios, again=options.again)
+    court = MutationRunner(options.seeds, options.minutes, scenarios=not options.no_scenarios, again=options.again)
     verdicts = []
     try:
         for verdict in court.judge(chosen, options.jobs):

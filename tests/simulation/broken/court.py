@@ -19,7 +19,7 @@ SEEDS = 20
 MINUTES = 10.0
 
 
-class Court:
+class MutationRunner:
     """Verdicts of the code and the checks as they are now.
 
     :param seeds: so many runs of each broken core at most.

@@ -33,8 +33,7 @@ from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.heartbeat.selector import LoopEnded, LoopSilent
-from flask_hsmx_cluster.renewal.guide import KINDS
-from flask_hsmx_cluster.replication.quarantine.bulk import ACTIONS
+from flask_hsmx_cluster.renewal.steps import KINDS
 from tests.declarations import declarations
 from tests.waiting import within
 
@@ -110,7 +109,6 @@ def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
 def test_declared_signals_and_choices_exist() -> None:
     assert all(hasattr(signals, verb.signal[0]) for verb in VERBS.values() if verb.signal)
     assert set(VERBS["renewal_begin"].arguments["kind"].schema["enum"]) == set(KINDS)
-    assert set(VERBS["sweep"].arguments["action"].schema["enum"]) == set(ACTIONS)
 
 
 def test_the_server_passes_arguments_and_returns_the_reply(server: ControlServer) -> None:

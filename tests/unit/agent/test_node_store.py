@@ -22,8 +22,8 @@ from flask_hsmx_cluster.agent.store.sqlite import StoreError
 from flask_hsmx_cluster.agent.store.store import NodeStore, PairingState, PeerInfo, machine_id
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.linux.clock import Moment
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings import revisions
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import RevisionState
@@ -177,15 +177,15 @@ def test_leaving_forgets_every_secret(store: NodeStore, path: Path) -> None:
 
 
 def test_data_freshness_survives_a_restart_and_is_cleared_on_leaving(store: NodeStore, path: Path) -> None:
-    assert store.standing() == DataFreshness()
+    assert store.data_freshness() == DataFreshness()
     wanted = DataFreshness(followed=True, behind=True, in_step_at="2030-05-06T07:08:09+00:00", degraded_at="")
-    store.remember_standing(wanted)
-    store.remember_standing(replace(wanted, degraded_at="2030-05-06T07:08:10+00:00"))
+    store.save_data_freshness(wanted)
+    store.save_data_freshness(replace(wanted, degraded_at="2030-05-06T07:08:10+00:00"))
     store.close()
     again = NodeStore(path)
-    assert again.standing() == replace(wanted, degraded_at="2030-05-06T07:08:10+00:00")
+    assert again.data_freshness() == replace(wanted, degraded_at="2030-05-06T07:08:10+00:00")
     again.forget_cluster()
-    assert again.standing() == DataFreshness()
+    assert again.data_freshness() == DataFreshness()
     again.close()
 
 

@@ -10,10 +10,9 @@ import pytest
 from flask_hsmx_cluster.agent import readiness, state_disk
 from flask_hsmx_cluster.agent.manager import Manager
 from flask_hsmx_cluster.agent.wiring import register_features
-from flask_hsmx_cluster.files.process import FilesProcess
-from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.heartbeat.proofs import no_peer
 from flask_hsmx_cluster.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.linux.clock import boot_time_s
@@ -21,6 +20,7 @@ from flask_hsmx_cluster.readiness import Proof
 from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
+from flask_hsmx_cluster.services.process import ServicesProcess
 
 from ..gateways import World, without_real_links
 
@@ -216,7 +216,7 @@ def test_maintenance_needs_the_proofs_only_on_the_active_gateway(failing):
 
 def test_a_failed_proof_blocks_the_failback(world):
     blocks = []
-    world.a.heartbeat.block_return = blocks.append
+    world.a.heartbeat.block_failback = blocks.append
     world.edited("A", preferred=world.b.store.node_id)
     run_job(world.a, "preferred gateway")
     Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]

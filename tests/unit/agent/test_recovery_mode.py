@@ -38,7 +38,7 @@ def path(tmp_path: Path) -> Path:
     store.set_peer(PeerInfo("b" * 32, "B", "5.2", "1.0", 1, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})
     store.set_pairing(PairingState(b"x" * 32, 1e6))
-    store.remember_standing(DataFreshness(True, True, "2026-01-01T00:00:00+00:00", ""))
+    store.save_data_freshness(DataFreshness(True, True, "2026-01-01T00:00:00+00:00", ""))
     store.set_maintenance_until(Moment.after(600))
     store.record("created", "info", "A text", ["evidence"])
     store.check_integrity()

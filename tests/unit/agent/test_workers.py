@@ -12,8 +12,8 @@ import pytest
 
 from flask_hsmx_cluster import worker as worker_module
 from flask_hsmx_cluster.agent import workers
-from flask_hsmx_cluster.agent.workers import ReplicatorDown, ReplicatorProcess
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.replication.process import ReplicatorDown, ReplicatorProcess
 from flask_hsmx_cluster.worker import AgentSocket
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.arbiter.config import ArbiterConfig, address_of
+from flask_hsmx_cluster.arbiter.config import ArbiterConfig, parse_endpoint
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
 
@@ -65,4 +65,4 @@ def test_malformed_arbiter_config_is_refused() -> None:
     for text in ("[", "[]", "{}", '{"endpoints": ["http://192.0.2.7:1"], "ca": "", "certificate": "", "key": ""}'):
         with pytest.raises(ConfigError):
             ArbiterConfig.from_json(text)
-    assert address_of("https://[2001:db8::7]:2379") == ("2001:db8::7", 2379)
+    assert parse_endpoint("https://[2001:db8::7]:2379") == ("2001:db8::7", 2379)

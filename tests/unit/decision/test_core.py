@@ -12,9 +12,9 @@ from flask_hsmx_cluster.decision import events, tables
 from flask_hsmx_cluster.decision.core import Core
 from flask_hsmx_cluster.decision.evidence import Reading
 from flask_hsmx_cluster.decision.health import (
-    BETTER_AFTER_S,
-    DATABASE_AWAY_S,
+    DATABASE_GRACE_S,
     MIN_FAILOVER_INTERVAL_S,
+    RECOVERY_PERIOD_S,
     FailoverDamping,
     Health,
 )
@@ -200,9 +200,9 @@ def test_fault_counts_at_once_and_recovery_after_a_delay() -> None:
     health.report(cause, False, NOW + 1)
     health.report(cause, True, NOW + 2)
     health.report(cause, False, NOW + 3)
-    health.report(cause, False, NOW + 3 + BETTER_AFTER_S - 0.1)
+    health.report(cause, False, NOW + 3 + RECOVERY_PERIOD_S - 0.1)
     assert cause in health.causes, "it was ill again meanwhile"
-    health.report(cause, False, NOW + 3 + BETTER_AFTER_S)
+    health.report(cause, False, NOW + 3 + RECOVERY_PERIOD_S)
     assert not health.causes
 
 
@@ -234,10 +234,10 @@ def test_database_outage_causes_failover_only_after_the_grace_period() -> None:
     health = Health()
     database = Cause(CauseKind.DATABASE)
     health.report(database, True, NOW)
-    assert health.restarting_causes(NOW + DATABASE_AWAY_S - 1) == {database}
-    assert not health.restarting_causes(NOW + DATABASE_AWAY_S)
-    health.report(database, False, NOW + DATABASE_AWAY_S)
-    assert health.restarting_causes(NOW + DATABASE_AWAY_S) == {database}, "it is back"
+    assert health.restarting_causes(NOW + DATABASE_GRACE_S - 1) == {database}
+    assert not health.restarting_causes(NOW + DATABASE_GRACE_S)
+    health.report(database, False, NOW + DATABASE_GRACE_S)
+    assert health.restarting_causes(NOW + DATABASE_GRACE_S) == {database}, "it is back"
 
 
 @pytest.mark.parametrize(("up_s", "down_s"), [(1, 9), (2, 8), (4, 9)])
@@ -250,4 +250,4 @@ def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> N
         if not health.restarting_causes(NOW + second):
             moves.append(second)
     assert moves
-    assert DATABASE_AWAY_S <= moves[0] < DATABASE_AWAY_S + BETTER_AFTER_S
+    assert DATABASE_GRACE_S <= moves[0] < DATABASE_GRACE_S + RECOVERY_PERIOD_S

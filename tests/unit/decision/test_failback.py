@@ -14,7 +14,7 @@ from flask_hsmx_cluster.peer.nodes import without_node
 from flask_hsmx_cluster.settings import revisions, rules
 from flask_hsmx_cluster.settings.model import Advanced, from_dict, to_dict
 from flask_hsmx_cluster.settings.revisions import RevisionState
-from flask_hsmx_cluster.settings.sync import filled
+from flask_hsmx_cluster.settings.sync import complete_settings
 from flask_hsmx_cluster.text import status as words
 from tests.unit.gateways import World
 from tests.unit.networks.test_networks import KEY
@@ -46,7 +46,7 @@ def test_preferred_gateway_must_be_a_member_and_its_delay_is_bounded() -> None:
 def test_preferred_value_self_means_this_gateway() -> None:
     data = to_dict(GOOD)
     data["advanced"] |= {"preferred": "self", "preferred_delay_min": 5}
-    assert from_dict(filled(data, GOOD, A, "gateway-a")).advanced.preferred == A
+    assert from_dict(complete_settings(data, GOOD, A, "gateway-a")).advanced.preferred == A
 
 
 def test_preference_is_cleared_when_that_gateway_leaves() -> None:
@@ -80,7 +80,7 @@ def test_preferred_gateway_is_stored(tmp_path: Path) -> None:
     ],
 )
 def test_failback_status_text(found: dict[str, object] | None, role: str, said: str) -> None:
-    text = words.preference_status({"preference": found, "node": {"role": role}})
+    text = words.describe_preference({"preference": found, "node": {"role": role}})
     assert said in text
     assert bool(text) == bool(said)
 

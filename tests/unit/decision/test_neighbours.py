@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.decision.evidence import LEARNED_S, MAX_NEIGHBOURS, PEER_FAULT_DELAY_S, Neighbours
+from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S, MAX_NEIGHBOURS, PEER_FAULT_DELAY_S, Neighbours
 
 AWAY_S = 1.0
 
@@ -14,7 +14,7 @@ def mac(number: int) -> bytes:
 def met_beside(*numbers: int) -> Neighbours:
     """Return a port that has long heard the other gateway, last at 10 s, and these neighbours beside it."""
     neighbours = Neighbours()
-    for before_s in range(int(LEARNED_S) + 1, 0, -1):
+    for before_s in range(int(LEARNING_PERIOD_S) + 1, 0, -1):
         neighbours.record_peer(10.0 - before_s, AWAY_S)
     for number in numbers:
         assert not neighbours.record_host(mac(number), 9.4)

@@ -94,7 +94,7 @@ def test_cases_with_the_same_outcome_share_a_row() -> None:
 
 
 def test_each_fault_has_a_bound_and_a_description() -> None:
-    assert set(BOUNDS) == set(Fault) == {Fault(guarantee.fault) for guarantee in words.promises(Site(Timing()))}
+    assert set(BOUNDS) == set(Fault) == {Fault(guarantee.fault) for guarantee in words.list_guarantees(Site(Timing()))}
     assert all(bound(fault, Site(Timing())).fault is fault for fault in Fault)
 
 
@@ -110,7 +110,7 @@ def test_slower_heartbeats_and_shared_data_never_lower_a_bound() -> None:
 
 
 def test_displayed_times_are_rounded_up() -> None:
-    assert [words.at_most(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
+    assert [words.format_bound(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
         "never",
         "0.20 s",
         "0.21 s",

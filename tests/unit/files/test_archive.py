@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster.files import archive
 from flask_hsmx_cluster.files.config import HOLDING
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.state_files import MAX_ASIDES
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES
 
 from .test_puller import NAME, RSYNC, Gateway
 
@@ -126,12 +126,12 @@ def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_do
 
 
 def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> None:
-    for number in range(MAX_ASIDES + 2):
+    for number in range(MAX_ARCHIVES + 2):
         (gateway.passive_root / "page").write_text(f"own {number}")
         gateway.pull("page")
     (versions,) = gateway.archives()
     assert len(versions) == archive.MAX_VERSIONS
-    assert {"own 0", f"own {MAX_ASIDES + 1}"} <= set(versions.values())
+    assert {"own 0", f"own {MAX_ARCHIVES + 1}"} <= set(versions.values())
 
 
 @pytest.mark.parametrize("kind", ["link", "file"])

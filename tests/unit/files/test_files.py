@@ -21,8 +21,9 @@ from flask_hsmx_cluster.files.config import Files, Tree, choose_transport, is_in
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
-from flask_hsmx_cluster.files.state_files import MAX_ASIDES, PeerKeys, StateFiles
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
 from flask_hsmx_cluster.files.status import SyncState, tree_status
+from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 needs_rsync = pytest.mark.skipif(shutil.which("rsync") is None, reason="not installed: rsync")
@@ -362,7 +363,7 @@ def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
     real = time.gmtime
-    for number in range(MAX_ASIDES + 3):
+    for number in range(MAX_ARCHIVES + 3):
         seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
         kept.append(state_files.new_backup("portal"))

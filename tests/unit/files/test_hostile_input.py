@@ -17,7 +17,8 @@ from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_paths
 from flask_hsmx_cluster.files.rsync import Source
 from flask_hsmx_cluster.files.ssh import serve_command
-from flask_hsmx_cluster.files.state_files import PeerKeys, StateFiles
+from flask_hsmx_cluster.files.state_files import StateFiles
+from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 RSYNC = shutil.which("rsync") or ""

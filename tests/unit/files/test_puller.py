@@ -18,7 +18,7 @@ from flask_hsmx_cluster.files.config import STAGING, Tree, rsync_rules
 from flask_hsmx_cluster.files.puller import Puller, PullResult
 from flask_hsmx_cluster.files.rsync import Source, serve_text
 from flask_hsmx_cluster.files.ssh import serve_command
-from flask_hsmx_cluster.files.state_files import MAX_ASIDES, StateFiles
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
 from tests.waiting import within
 
 RSYNC = shutil.which("rsync") or ""
@@ -94,7 +94,7 @@ def test_archive_survives_many_changes_while_deletions_await_approval(gateway: G
     result = gateway.pull()
     assert result.asks == 9
     assert (gateway.passive_root / "changed").read_text() == "theirs"
-    for number in range(MAX_ASIDES + 3):
+    for number in range(MAX_ARCHIVES + 3):
         (gateway.active_root / "changed").write_text("x" * number)
         assert gateway.pull("changed").asks == 9
     assert gateway.archives() == [{"changed": "ours"}]
@@ -163,7 +163,7 @@ def test_archive_path_is_reported_until_it_is_deleted(gateway: Gateway) -> None:
 
 
 def test_each_passive_period_has_its_own_archive_and_the_last_ten_are_kept(gateway: Gateway) -> None:
-    for number in range(MAX_ASIDES + 3):
+    for number in range(MAX_ARCHIVES + 3):
         gateway.become_active()
         (gateway.passive_root / "own").write_text(str(number))
         gateway.become_passive()
@@ -171,7 +171,7 @@ def test_each_passive_period_has_its_own_archive_and_the_last_ten_are_kept(gatew
         gateway.become_active()
         gateway.become_passive()
         gateway.pull()  # nothing differs: nothing is kept, and nothing makes room for it
-    assert {entry["own"] for entry in gateway.archives()} == {str(number) for number in range(3, MAX_ASIDES + 3)}
+    assert {entry["own"] for entry in gateway.archives()} == {str(number) for number in range(3, MAX_ARCHIVES + 3)}
 
 
 def test_nothing_is_overwritten_without_space_for_the_archive(

@@ -6,8 +6,8 @@ import pytest
 
 from flask_hsmx_cluster.firewall.dnsmasq import read_options
 from flask_hsmx_cluster.firewall.named_ports import (
+    find_broken_references,
     iptables_references,
-    left_behind,
     nftables_references,
     routing_references,
     socket_references,
@@ -17,7 +17,7 @@ FROM_LAN = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right":
 
 
 def places(references) -> list[str]:
-    return [reference.place for reference in left_behind(list(references), "lan0", "vm-lan0")]
+    return [reference.place for reference in find_broken_references(list(references), "lan0", "vm-lan0")]
 
 
 @pytest.mark.parametrize(

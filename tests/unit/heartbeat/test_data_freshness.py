@@ -16,8 +16,8 @@ from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Path, Plan
 from flask_hsmx_cluster.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
     FreshnessTracker,
+    boot_time_of,
     current_freshness,
-    seconds_ago,
 )
 from tests.unit.heartbeat.test_status import alarms_and_data, runtime_of
 
@@ -83,7 +83,7 @@ def test_freshness_is_empty_without_a_peer_or_shared_data() -> None:
 
 def test_changes_are_stored_at_once_and_the_sync_time_once_a_minute() -> None:
     written: list[DataFreshness] = []
-    store = SimpleNamespace(standing=lambda: DataFreshness(), remember_standing=written.append)
+    store = SimpleNamespace(standing=lambda: DataFreshness(), save_data_freshness=written.append)
     keeper = FreshnessTracker(SimpleNamespace(store=store, keep=lambda _name, job: job()))  # type: ignore[arg-type]
     keeper.load()
     core = hears(core_of(), True)
@@ -102,7 +102,7 @@ def test_changes_are_stored_at_once_and_the_sync_time_once_a_minute() -> None:
 
 @pytest.mark.parametrize("text", ["", "yesterday", "2030-05-06"])
 def test_unreadable_timestamp_gives_none(text: str) -> None:
-    assert seconds_ago(text, NOW) is None
+    assert boot_time_of(text, NOW) is None
 
 
 def test_degraded_time_survives_an_agent_restart(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.decision.model import (
     Role,
     Term,
 )
-from flask_hsmx_cluster.heartbeat.datagram import LONGEST, Challenges, Clone, Codec, DropReason, Received, path_tag
+from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE, Challenges, Clone, Codec, DropReason, Received, path_tag
 
 A = b"\xaa" * 16
 B = b"\xbb" * 16
@@ -200,7 +200,7 @@ def test_hostile_bytes_change_nothing_but_a_counter() -> None:
         data = bytearray(good)
         match dice.randrange(4):
             case 0:
-                data = bytearray(dice.randbytes(dice.randrange(LONGEST + 50)))
+                data = bytearray(dice.randbytes(dice.randrange(MAX_SIZE + 50)))
             case 1:
                 del data[dice.randrange(len(data)) :]
             case 2:

@@ -20,13 +20,13 @@ from scapy.layers.inet6 import (
 from flask_hsmx_cluster.decision.model import NEVER
 from flask_hsmx_cluster.heartbeat import router_advertiser, topology
 from flask_hsmx_cluster.heartbeat.router_advertiser import (
-    FIRST_INTERVAL_S,
     INITIAL_COUNT,
+    INITIAL_INTERVAL_S,
     MAX_ANSWER_DELAY_S,
     MAX_INTERVAL_S,
+    MAX_OTHER_ROUTERS,
     MIN_GAP_S,
     MIN_INTERVAL_S,
-    OTHERS_KEPT,
     PORTS_PER_TURN,
     AdvertisedPort,
     Advertiser,
@@ -187,17 +187,19 @@ def test_networks_of_a_port_share_one_advertisement() -> None:
         Network(ip_interface("10.20.0.1/16"), "lan3"),
     )
     settings = replace(GOOD, networks=networks)
-    assert topology.advertised_of(settings) == {
+    assert topology.advertisements_by_port(settings) == {
         "lan0": Advertisement(
             (Prefix(GUESTS, True), Prefix(STAFF, False)), managed=True, dns=(IPv6Address("2001:db8:5::1"),)
         ),
         "lan1": Advertisement((Prefix(IPv6Network("2001:db8:7::/64"), True),), other=True),
     }
     link_local = {
-        planned.port: planned.address for planned in topology.shared_of(settings) if planned.address.is_link_local
+        planned.port: planned.address
+        for planned in topology.planned_addresses(settings)
+        if planned.address.is_link_local
     }
     assert link_local == {name: virtual_link_local(GOOD.cluster_id, name) for name in ("lan0", "lan1", "lan2")}
-    assert all(not one.address.is_link_local for some in topology.watched_of(settings).values() for one in some)
+    assert all(not one.address.is_link_local for some in topology.watched_addresses(settings).values() for one in some)
 
 
 # When
@@ -210,7 +212,7 @@ def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(for
     assert advertiser.due == NEVER
     advertiser.start(1000.0)
     times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_INTERVAL_S)
-    assert times[:INITIAL_COUNT] == [1000.0 + at * FIRST_INTERVAL_S for at in range(INITIAL_COUNT)]
+    assert times[:INITIAL_COUNT] == [1000.0 + at * INITIAL_INTERVAL_S for at in range(INITIAL_COUNT)]
     gaps = [later - earlier for earlier, later in zip(times[INITIAL_COUNT - 1 :], times[INITIAL_COUNT:], strict=False)]
     assert gaps
     assert all(MIN_INTERVAL_S <= gap <= MAX_INTERVAL_S for gap in gaps)
@@ -223,7 +225,7 @@ def test_solicitations_are_answered_soon_and_rate_limited(forwarding: SimpleName
     wire = Wire()
     advertiser = Advertiser({"lan2": port(), "lan3": port(3)}, wire)
     advertiser.start(1000.0)
-    last = run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S)[-1]
+    last = run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)[-1]
     wire.sent.clear()
     for at in range(50):  # a whole school class
         wire.heard = [Solicitation(2), Solicitation(9)]
@@ -267,7 +269,7 @@ def test_router_lifetime_is_zero_without_forwarding(forwarding: SimpleNamespace)
     advertiser.start(1000.0)
     advertiser.step(1000.0)
     forwarding.on = True
-    advertiser.step(1000.0 + FIRST_INTERVAL_S)
+    advertiser.step(1000.0 + INITIAL_INTERVAL_S)
     assert [lifetime for _index, lifetime, _networks in wire.sent] == [0, ROUTER_LIFETIME_S]
 
 
@@ -293,7 +295,7 @@ def test_failed_send_is_retried_and_raises_an_alarm(forwarding: SimpleNamespace)
 def active(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
     advertiser = Advertiser({name.device: name for name in ports}, wire)
     advertiser.start(1000.0)
-    run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S)
+    run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)
     wire.sent.clear()
     return advertiser
 
@@ -332,13 +334,13 @@ def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNames
     wire = Wire()
     both = replace(ADVERTISEMENT, prefixes=(*ADVERTISEMENT.prefixes, Prefix(STAFF, True)))
     former = active(wire, port(2), port(3), port(4, both))
-    now = 1000.0 + INITIAL_COUNT * FIRST_INTERVAL_S
+    now = 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S
     last_words = wire.sent
     wire = Wire()
     advertiser = Advertiser({"lan2": port(2), "lan4": port(4), "lan5": port(5)}, wire)
     advertiser.continue_from(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
-    run(advertiser, now, now + INITIAL_COUNT * FIRST_INTERVAL_S)
+    run(advertiser, now, now + INITIAL_COUNT * INITIAL_INTERVAL_S)
     lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S, "2001:db8:6::": 0})
     lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})
     assert sorted(wire.sent, key=str) == [lan4] * INITIAL_COUNT + [lan5] * INITIAL_COUNT, "lan2 goes on as it was"
@@ -388,4 +390,4 @@ def test_other_router_raises_an_alarm_until_it_expires(forwarding: SimpleNamespa
     for at in range(1000):
         hear(f"fe80::1:{at:x}", 600, 6000.0)
     other_routers: Any = advertiser.status(6000.0)[0]["other_routers"]
-    assert len(other_routers) == OTHERS_KEPT
+    assert len(other_routers) == MAX_OTHER_ROUTERS

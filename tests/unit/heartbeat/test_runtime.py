@@ -23,7 +23,7 @@ from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, Services
 from flask_hsmx_cluster.linux.frame_builder import Frames
 from flask_hsmx_cluster.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 from flask_hsmx_cluster.linux.packet_socket import AddressClaim
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
+from flask_hsmx_cluster.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.settings.model import Advanced
 from tests.unit.settings.test_rules import GOOD
 
@@ -100,7 +100,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
         database=DatabaseClient(None),
         services=ServicesClient(None, anything.record),
         announcer=Announcer(anything),
-        hear_additions=lambda on: None,
+        watch_added_addresses=lambda on: None,
     )
 
 
@@ -146,7 +146,7 @@ def test_reference_is_probed_on_a_port_without_shared_addresses(monkeypatch: pyt
     settings = replace(GOOD, advanced=Advanced(references=(ip_address(ROUTER),)))
     membership: Any = SimpleNamespace(settings=settings)
     ports = {
-        name: Port(name, 2, WAN.hex(":"), "ethernet", 1500, True, (HeldAddress(ip_interface(address), 3600),))
+        name: Port(name, 2, WAN.hex(":"), "ethernet", 1500, True, (PortAddress(ip_interface(address), 3600),))
         for name, address in {"lan0": "10.0.0.1/24", "sync0": "10.9.0.1/24", "wan0": "203.0.113.1/24"}.items()
     }
     by_port = FrameCache().build(membership, ports)

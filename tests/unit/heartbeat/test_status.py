@@ -49,7 +49,7 @@ def runtime_of(core: Core) -> Any:
         clone_at=float("-inf"),
         missing=(),
         lease=SimpleNamespace(refused={}, route_problem=""),
-        reconciler=SimpleNamespace(repairs=0, lasting_stray=lambda now: ""),
+        reconciler=SimpleNamespace(repairs=0, persistent_stray=lambda now: ""),
         database=SimpleNamespace(follower={**FOLLOWER, "wal_status": "reserved"}),
         membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])),
         codec=SimpleNamespace(counters={}),

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.datagram import LONGEST
+from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE
 from flask_hsmx_cluster.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
 from flask_hsmx_cluster.linux.inbox import Inbox
 
@@ -41,7 +41,7 @@ def test_socket_that_only_reports_errors_does_not_block_the_loop() -> None:
 
 
 def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long() -> None:
-    frame = bytes(16 + LONGEST)  # with Ethernet's header and the length
+    frame = bytes(16 + MAX_SIZE)  # with Ethernet's header and the length
     sender, receiver = socket.socketpair(type=socket.SOCK_DGRAM)
     with sender, receiver:
         sender.send(frame)

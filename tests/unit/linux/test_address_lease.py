@@ -17,10 +17,10 @@ from flask_hsmx_cluster.linux.address_lease import (
     KernelRefusal,
     SharedAddress,
     SharedRoute,
-    placed,
+    place_on_port,
 )
 from flask_hsmx_cluster.linux.netlink import kernel_address
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
+from flask_hsmx_cluster.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.networks.config import Alias, Network
 from flask_hsmx_cluster.settings.model import Settings
 from tests.unit.settings.test_rules import GOOD
@@ -171,11 +171,13 @@ def test_addresses_of_a_device_that_stays_down_count_as_rejected() -> None:
 
 
 def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
-    own = HeldAddress(ip_interface("10.0.0.1/24"), None)
-    leased = HeldAddress(ip_interface("10.20.0.1/16"), 2)
+    own = PortAddress(ip_interface("10.0.0.1/24"), None)
+    leased = PortAddress(ip_interface("10.20.0.1/16"), 2)
     lan = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, (own, leased))
-    assert str(placed(ip_interface("10.0.0.7/24"), lan).interface) == "10.0.0.7/32"
-    assert str(placed(ip_interface("10.20.0.1/16"), lan).interface) == "10.20.0.1/16", "what is leased is not own"
+    assert str(place_on_port(ip_interface("10.0.0.7/24"), lan).interface) == "10.0.0.7/32"
+    assert str(place_on_port(ip_interface("10.20.0.1/16"), lan).interface) == "10.20.0.1/16", (
+        "what is leased is not own"
+    )
 
 
 # By which addresses the gateways watch each other
@@ -183,7 +185,8 @@ def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
 
 def watched(settings: Settings) -> dict[str, list[str]]:
     return {
-        port: [str(planned.address.ip) for planned in shared] for port, shared in topology.watched_of(settings).items()
+        port: [str(planned.address.ip) for planned in shared]
+        for port, shared in topology.watched_addresses(settings).items()
     }
 
 
@@ -198,7 +201,7 @@ def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_
 
 def test_a_heartbeat_has_room_for_the_watched_ports() -> None:
     networks = tuple(Network(ip_interface(f"10.{at + 20}.0.1/16"), f"lan0.{at}") for at in range(100))
-    ports = topology.ports_of(replace(GOOD, networks=networks))
+    ports = topology.watched_port_names(replace(GOOD, networks=networks))
     assert ports[0] == "lan0"
     assert len(ports) == 8
     assert len(topology.shared_by_port(replace(GOOD, networks=networks))) == 101, (

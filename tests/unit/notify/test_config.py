@@ -12,8 +12,7 @@ import pytest
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.notify import config
-from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.core.settings.notify import Target, mail_server, syslog_server
 from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
 from flask_hsmx_cluster.settings.model import from_dict, to_dict
@@ -42,8 +41,8 @@ def test_valid_targets_are_accepted() -> None:
     assert finding_keys(MAIL, HOOK, LOG) == {}
     for address in ("unix:/dev/log", "tcp://192.0.2.7:601"):
         assert finding_keys(replace(LOG, address=address)) == {}
-    assert config.mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
-    assert config.syslog_server(LOG) == ("udp", "2001:db8::7", 514)
+    assert mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
+    assert syslog_server(LOG) == ("udp", "2001:db8::7", 514)
 
 
 @pytest.mark.parametrize(

@@ -28,9 +28,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.sender import SenderProcess
@@ -49,7 +49,7 @@ LOG = Target("log", "syslog", "")
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (delivery, mail, syslog, webhook):
-        monkeypatch.setattr(module, "STEP_S", 5.0)
+        monkeypatch.setattr(module, "SOCKET_TIMEOUT_S", 5.0)
 
 
 @dataclass(frozen=True)
@@ -334,7 +334,7 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
     def send(server: smtplib.SMTP, content: str | bytes) -> None:
         smtplib.SMTP.send(server, content)
         if isinstance(content, bytes) and not last:  # only the answer that never comes is not waited for
-            monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+            monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
 
     monkeypatch.setattr(mail._SMTP, "send", send)
     monkeypatch.setattr(mail, "_has_unacknowledged_data", lambda _: not arrived)
@@ -359,7 +359,7 @@ def test_unacknowledged_data_is_detected_in_the_send_queue() -> None:
 
 
 def test_a_missing_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+    monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="not answer in time"):
         mail.send(replace(MAIL, address=f"127.0.0.1:{silent.getsockname()[1]}", security="none"), MESSAGE)
 

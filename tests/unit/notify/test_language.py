@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import mail, syslog, webhook
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import TargetState

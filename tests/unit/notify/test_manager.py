@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.notify import manager, state
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.manager import NotifyManager, collect_events, find_not_ready_alarm, identify_alarm
 from flask_hsmx_cluster.notify.message import Message
 from flask_hsmx_cluster.notify.peer_api import ForwardNotices

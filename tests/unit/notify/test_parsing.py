@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.notify import rules
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.notify.parsing import normalised
+from flask_hsmx_cluster.notify.parsing import normalise_target
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD
 
@@ -36,12 +36,12 @@ TWO = ["night@example.com", "it@example.com"]
     ],
 )
 def test_recipients_are_read_as_mail_programs_write_them(typed: Any) -> None:
-    assert normalised({"recipients": typed}) == {"recipients": TWO}
+    assert normalise_target({"recipients": typed}) == {"recipients": TWO}
 
 
 def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
     typed = {"recipients": "night.example.com, IT <it@example.com>"}
-    assert normalised(typed) == {"recipients": ["night.example.com", "it@example.com"]}
+    assert normalise_target(typed) == {"recipients": ["night.example.com", "it@example.com"]}
 
 
 @pytest.mark.parametrize(
@@ -74,12 +74,12 @@ def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
     ],
 )
 def test_a_server_is_read_as_people_write_it(kind: str, typed: str, stored: str) -> None:
-    assert normalised({"kind": kind, "address": typed})["address"] == stored
+    assert normalise_target({"kind": kind, "address": typed})["address"] == stored
 
 
 def test_a_choice_may_have_capitals() -> None:
     typed = {"kind": "Mail", "security": "STARTTLS", "least": "Critical "}
-    assert normalised(typed) == {"kind": "mail", "security": "starttls", "least": "critical"}
+    assert normalise_target(typed) == {"kind": "mail", "security": "starttls", "least": "critical"}
 
 
 @pytest.mark.parametrize("address", ["htps://x.example/s3cret", "https://x.example/s3cret#x", "https://u:s3cret@x/"])
@@ -90,12 +90,12 @@ def test_a_refused_url_is_not_quoted(address: str) -> None:
 
 def test_sender_and_fingerprint_may_be_pasted() -> None:
     typed = {"sender": "Gateway <g@example.com>", "fingerprint": "sha256 Fingerprint=" + ":".join(["AB"] * 32)}
-    assert normalised(typed) == {"sender": "g@example.com", "fingerprint": "ab" * 32}
+    assert normalise_target(typed) == {"sender": "g@example.com", "fingerprint": "ab" * 32}
 
 
 @pytest.mark.parametrize("target", [MAIL, HOOK, LOG, replace(LOG, address="unix:/run/my log")])
 def test_a_stored_target_is_not_changed(target: Target) -> None:
-    assert normalised(target.as_dict()) == target.as_dict()
+    assert normalise_target(target.as_dict()) == target.as_dict()
 
 
 @pytest.mark.parametrize(

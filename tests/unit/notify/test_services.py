@@ -15,9 +15,9 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import config, mail, splitting
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.delivery import ContentRefused, PartlyDelivered
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.sender import SenderProcess

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess, ServicesProcess, WorkerDown, WorkerProcess
+from flask_hsmx_cluster.agent.workers import WorkerDown, WorkerProcess
 from flask_hsmx_cluster.control import read_json
 from flask_hsmx_cluster.core.rpc.envelope import open_answer, seal_request
 from flask_hsmx_cluster.errors import PairingFailed
@@ -22,6 +22,8 @@ from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, Services
 from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.join import JoinManager, _Conversation
 from flask_hsmx_cluster.peer.own_facts import describe_self
+from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.values import write
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, settings_of_one, without_real_links
 

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.files import preflight as files_preflight
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.peer import inventory
 from flask_hsmx_cluster.peer.inventory import Inventory
-from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.invitation import InvitationManager
 from flask_hsmx_cluster.replication.manager import ReplicationManager
 
 from ..gateways import ENDS_OF_B, World, settings_of_one
@@ -71,12 +71,14 @@ def test_a_preview_changes_nothing_and_leaves_the_code_valid(
     assert [(preview[key]["name"], preview[key]["rows"]) for key in ("own", "peer")] == [("B", 70), ("A", 2)]
     assert [finding["key"] for finding in preview["findings"]] == ["joiner_has_more"]
 
-    monkeypatch.setattr(world.a.agent.get(Creator), "get_inventory", lambda *_arguments: {"files": -1})
+    monkeypatch.setattr(world.a.agent.get(InvitationManager), "get_inventory", lambda *_arguments: {"files": -1})
     with pytest.raises(PairingFailed, match="answer is invalid"):
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
 
     monkeypatch.setattr(
-        world.a.agent.get(Creator), "get_inventory", Mock(side_effect=RequestRefused("An older version's words."))
+        world.a.agent.get(InvitationManager),
+        "get_inventory",
+        Mock(side_effect=RequestRefused("An older version's words.")),
     )
     databases["B"].shared_bytes = 200 * MB
     preview = world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)

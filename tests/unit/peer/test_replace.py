@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import ClusterError, PairingFailed, Replaced, Req
 from flask_hsmx_cluster.heartbeat import topology
 from flask_hsmx_cluster.heartbeat.datagram import EVICTION_INTERVAL_S, EvictionNotice
 from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.peer.invitation import Creator
+from flask_hsmx_cluster.peer.invitation import InvitationManager
 from flask_hsmx_cluster.peer.pairing_api import ProposeJoin
 from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
 
@@ -187,13 +187,15 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
         dismissal = dismissal_of(member)
         answer = dismissal.answer(heartbeat, "lan0", 100.0)
         assert answer
-        assert dismissal_of(world.b).heard(answer, RUN)
+        assert dismissal_of(world.b).is_notice_for_us(answer, RUN)
         assert not dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
         assert dismissal.answer(heartbeat, "sync", 100.0)
         assert dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
-        assert not dismissal_of(world.b).heard(answer, b"later on"), "a recording, after a restart"
-        assert not any(dismissal_of(datagram).heard(answer, RUN) for datagram in (world.a, c)), "their key is newer"
-        assert not any(dismissal_of(world.b).heard(datagram, RUN) for datagram in damaged(answer))
+        assert not dismissal_of(world.b).is_notice_for_us(answer, b"later on"), "a recording, after a restart"
+        assert not any(dismissal_of(datagram).is_notice_for_us(answer, RUN) for datagram in (world.a, c)), (
+            "their key is newer"
+        )
+        assert not any(dismissal_of(world.b).is_notice_for_us(datagram, RUN) for datagram in damaged(answer))
     assert not any(dismissal_of(c).answer(datagram, "lan0", 200.0) for datagram in damaged(heartbeat))
     world.b.agent.cluster.withdraw()
     world.b.agent.cluster.withdraw()
@@ -233,11 +235,11 @@ def membership_of(gateway: Gateway) -> Membership:
 
 
 def dismissal_of(gateway: Gateway) -> EvictionNotice:
-    return topology.eviction_for(membership_of(gateway))
+    return topology.create_eviction_notice(membership_of(gateway))
 
 
 def heartbeat_of(gateway: Gateway) -> bytes:
-    codec = topology.codec_for(membership_of(gateway), RUN)
+    codec = topology.create_codec(membership_of(gateway), RUN)
     return codec.encode(Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, gateway.store.node_id)), 16, 100.0)
 
 
@@ -303,14 +305,14 @@ def test_a_replaced_gateway_cannot_replace_a_peer_that_answers(world: World) -> 
 
 def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """That version sends no retired keys."""
-    propose = Creator.propose_join
+    propose = InvitationManager.propose_join
 
-    def earlier(self: Creator, request: ProposeJoin) -> dict[str, Any]:
+    def earlier(self: InvitationManager, request: ProposeJoin) -> dict[str, Any]:
         answer = propose(self, request)
         del answer["retired_keys"]
         return answer
 
-    monkeypatch.setattr(Creator, "propose_join", earlier)
+    monkeypatch.setattr(InvitationManager, "propose_join", earlier)
     c = replaced(world).gateways["C"]
     assert c.heartbeat.role == "passive"
     assert c.store.keys() == world.a.store.keys()

@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.pppoe.config import Connection
+from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.settings import differences, revisions, rules
 from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
 from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict

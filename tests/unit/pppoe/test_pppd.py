@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.settings.pppoe import MAX_TEXT_LENGTH, Connection
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.pppoe.config import LONGEST, Connection
 from flask_hsmx_cluster.pppoe.pppd import PppdLog
 from sample_app.lab import pppd_stand_in
 
@@ -70,7 +70,7 @@ def test_option_value_is_quoted_as_one_word_or_refused(texts: dict[str, str]) ->
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @settings(max_examples=60, deadline=None)
-@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= LONGEST))
+@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= MAX_TEXT_LENGTH))
 def test_real_pppd_parses_quoted_values_unchanged(text: str) -> None:
     """It names the option that it does not know; options are read before it looks for the kernel's PPP.
 

@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed, NetworkError
 from flask_hsmx_cluster.heartbeat import devices
-from flask_hsmx_cluster.heartbeat.devices import ask_for_many
+from flask_hsmx_cluster.heartbeat.devices import probe_at_safe_rate
 from flask_hsmx_cluster.linux.packet_socket import AddressClaim, Frame
 from flask_hsmx_cluster.networks.config import Alias
 from flask_hsmx_cluster.preflight import address_conflicts
@@ -55,7 +55,7 @@ def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.Mon
     lan = Wire({b"ask 2": AddressClaim(mac, "10.0.0.2"), b"ask 3": AddressClaim(mac, "10.0.0.99")})
     wan = Wire({b"ask 8": AddressClaim(mac, "10.0.0.8")})
     probes = {"lan0": [(f"10.0.0.{n}", f"ask {n}".encode()) for n in range(1, 5)], "lan1": [("10.0.0.8", b"ask 8")]}
-    replies = ask_for_many({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
+    replies = probe_at_safe_rate({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
     assert replies == {("lan0", "10.0.0.2"): {GUEST}, ("lan1", "10.0.0.8"): {GUEST}}, "only what was asked for"
     assert lan.sent == [b"ask 1", b"ask 2", b"ask 3", b"ask 4"]
     assert wan.sent == [b"ask 8"]
@@ -63,7 +63,7 @@ def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.Mon
     wan.close()
 
 
-def test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions() -> None:
+def test_probes_pass_a_switch_with_arp_inspection() -> None:
     assert devices.PROBES_PER_S + 4 < 15, "two virtual IPs are asked for twice a second"
 
 

@@ -18,9 +18,10 @@ from flask_hsmx_cluster.networks.config import MAX_NETWORKS
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.peer.rpc import routes_between
 from flask_hsmx_cluster.preflight import address_conflicts, checks
-from flask_hsmx_cluster.preflight.checks import EchoWindow, Facts, Report
+from flask_hsmx_cluster.preflight.checks import EchoWindow
 from flask_hsmx_cluster.preflight.cloned_image import check_image, digest
 from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.settings.preflight import GatewayInfo, Report
 from tests.unit.gateways import port
 from tests.waiting import within
 
@@ -37,7 +38,7 @@ SETTINGS = Settings(
         Link("sync", {A: LinkEnd("s0", ip_interface("10.9.0.1/24")), B: LinkEnd("s0", ip_interface("10.9.0.2/24"))}),
     ),
 )
-FACTS_A = Facts(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port("lan0", MAC), port("s0", "")))
+FACTS_A = GatewayInfo(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port("lan0", MAC), port("s0", "")))
 FACTS_B = replace(FACTS_A, node_id=B, name="B")
 
 
@@ -94,7 +95,7 @@ def test_gateways_cloned_from_one_image_are_reported() -> None:
 def test_node_info_without_image_digests_is_accepted() -> None:
     data = FACTS_A.to_dict()
     del data["machine"], data["host_key"]
-    assert Facts.from_dict(data) == FACTS_A
+    assert GatewayInfo.from_dict(data) == FACTS_A
 
 
 def test_virtual_ip_in_use_is_reported() -> None:
@@ -248,7 +249,7 @@ def test_a_warning_leaves_a_check_passed() -> None:
 
 
 def test_node_info_survives_a_json_round_trip() -> None:
-    assert Facts.from_dict(FACTS_A.to_dict()) == FACTS_A
+    assert GatewayInfo.from_dict(FACTS_A.to_dict()) == FACTS_A
 
 
 @given(
@@ -258,7 +259,7 @@ def test_node_info_survives_a_json_round_trip() -> None:
 )
 def test_hostile_node_info_is_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
-        node_info = Facts.from_dict({**FACTS_A.to_dict(), **changes})
+        node_info = GatewayInfo.from_dict({**FACTS_A.to_dict(), **changes})
     except ValueError:
         return
     assert len(node_info.node_id) == 32
@@ -269,9 +270,9 @@ def test_hostile_node_info_is_refused_or_harmless(changes: dict[str, Any]) -> No
 def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
     ports = [port(f"p{at}", *[f"10.{at}.{number}.1/24" for number in range(100)]) for at in range(100)]
     with pytest.raises(ValueError, match="too many addresses"):
-        checks.ports_from(ports)
-    assert len(checks.ports_from(ports[:40])) == 40
+        checks.read_peer_ports(ports)
+    assert len(checks.read_peer_ports(ports[:40])) == 40
     many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(checks.MAX_PORTS + 1)]
     with pytest.raises(ValueError, match="at most 2048"):
-        checks.ports_from(many)
-    assert len(checks.ports_from(many[1:])) > MAX_NETWORKS + 256
+        checks.read_peer_ports(many)
+    assert len(checks.read_peer_ports(many[1:])) > MAX_NETWORKS + 256

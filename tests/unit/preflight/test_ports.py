@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.linux.ports import read_ports
-from flask_hsmx_cluster.preflight.checks import ports_from
 from flask_hsmx_cluster.settings.addressing import PORT_NAME
+from flask_hsmx_cluster.settings.peer_ports import read_peer_ports
 
 
 class Link(dict[str, Any]):
@@ -35,7 +35,7 @@ class Kernel:
 @pytest.mark.parametrize("name", [b"\xff\xfe", "a\x1b[2J", "\u202e0nal", "\ud800", "\x00"])
 def test_a_name_of_any_bytes_can_be_told_and_is_none_of_the_settings(name: Any) -> None:
     [port] = read_ports(Kernel(name))  # type: ignore[arg-type]
-    [told] = ports_from(json.loads(json.dumps([port.as_dict()]).encode()))
+    [told] = read_peer_ports(json.loads(json.dumps([port.as_dict()]).encode()))
     assert told["name"] == port.name
     assert port.name.isprintable()
     assert not PORT_NAME.fullmatch(port.name)

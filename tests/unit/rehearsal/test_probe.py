@@ -6,7 +6,7 @@ from ipaddress import ip_interface
 
 import pytest
 
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
+from flask_hsmx_cluster.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.rehearsal.probe import find_targets
 from flask_hsmx_cluster.settings.model import from_dict
 
@@ -34,6 +34,6 @@ PEER = {"lan0": "02:00:00:00:00:02"}
     ],
 )
 def test_a_ping_needs_an_own_address_and_arp_does_not(own, peer, unpinged, methods):
-    addresses = tuple(HeldAddress(ip_interface(address), None) for address in own)
+    addresses = tuple(PortAddress(ip_interface(address), None) for address in own)
     port = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, addresses)
     assert [target.record.method for target in find_targets(SETTINGS, [port], peer, unpinged)] == methods

@@ -20,7 +20,7 @@ from cryptography.x509.oid import NameOID
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.notify import delivery
 from flask_hsmx_cluster.renewal.manager import fetch_certificate as by_process
-from flask_hsmx_cluster.renewal.probe import NotSeen, parse, read_certificate
+from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse, read_certificate
 
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
@@ -110,7 +110,10 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
 
 
 def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
-    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="TLS handshake"):
+    with (
+        answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port,
+        pytest.raises(CertificateUnavailable, match="TLS handshake"),
+    ):
         read_certificate("127.0.0.1", port)
 
 
@@ -123,17 +126,17 @@ def test_the_common_name_is_used_without_alternative_names() -> None:
 
 def test_a_port_without_a_certificate_is_reported() -> None:
     with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
-        with pytest.raises(NotSeen, match="does not answer with TLS"):
+        with pytest.raises(CertificateUnavailable, match="does not answer with TLS"):
             read_certificate("127.0.0.1", port)
         with pytest.raises(ClusterError, match="does not answer with TLS"):
             by_process(f"127.0.0.1:{port}")
     with pytest.raises(ClusterError, match="nothing answers"):
         by_process(f"127.0.0.1:{port}")
-    with pytest.raises(NotSeen, match="refuses the connection"):
+    with pytest.raises(CertificateUnavailable, match="refuses the connection"):
         read_certificate("127.0.0.1", port)
     made, _ = make()
     version_3 = b"\xa0\3\2\1\2"
     version_11 = b"\xa0\3\2\1\x0a"
     for content in (b"nonsense", made.public_bytes(serialization.Encoding.DER).replace(version_3, version_11, 1)):
-        with pytest.raises(NotSeen, match="cannot be read"):
+        with pytest.raises(CertificateUnavailable, match="cannot be read"):
             parse(content)

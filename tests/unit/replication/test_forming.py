@@ -21,7 +21,7 @@ from flask_hsmx_cluster.peer import pairing
 from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import preflight, requirements, table_schema
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
-from flask_hsmx_cluster.replication.preflight import DatabaseFacts
+from flask_hsmx_cluster.replication.preflight import SurveyedDatabase
 from flask_hsmx_cluster.replication.scope import MAX_TABLES, Scope, TableScope
 from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout
 from tests.unit.gateways import ENDS_OF_B, World, in_memory, settings_of_one, without_real_links
@@ -79,7 +79,9 @@ def databases() -> dict[str, Database]:
 def world(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> Iterator[World]:
     without_real_links(monkeypatch)
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "")
-    monkeypatch.setattr(ReplicationManager, "first_steps", lambda _side: [])  # no job runs that would copy anything
+    monkeypatch.setattr(
+        ReplicationManager, "await_replication_start", lambda _side: []
+    )  # no job runs that would copy anything
     with in_memory() as root:
         world = World(root, databases)
         for name in "AB":
@@ -197,7 +199,7 @@ def test_gateways_from_one_image_join_with_renewed_secrets(world: World, databas
     assert "renew_secrets" in databases["A"].asked
     assert "renew_secrets" in databases["B"].asked
     system_ids = {
-        preflight.identified(gateway_data(name, databases).database, world.gateways[name].store.node_id).system
+        preflight.with_node_identity(gateway_data(name, databases).database, world.gateways[name].store.node_id).system
         for name in "AB"
     }
     assert len(system_ids) == 2, "version 0.1 refuses to join if both are the same"
@@ -236,7 +238,7 @@ def test_refusal_names_the_blocking_finding_before_warnings(world: World, databa
 
 
 def gateway_data(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> preflight.GatewayData:
-    return preflight.GatewayData(name, DatabaseFacts.from_dict(databases[name].told(scope)))
+    return preflight.GatewayData(name, SurveyedDatabase.from_dict(databases[name].told(scope)))
 
 
 def test_join_is_refused_if_the_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> None:
@@ -384,7 +386,7 @@ FACTS = Database(0).told(SCOPE)
 )
 def test_malformed_survey_is_refused_or_harmless(changes: dict[str, Any]) -> None:
     try:
-        parsed = DatabaseFacts.from_dict({**FACTS, **changes})
+        parsed = SurveyedDatabase.from_dict({**FACTS, **changes})
     except ValueError:
         return
     assert 0 < parsed.port < 65536
@@ -397,12 +399,12 @@ def test_largest_scope_fits_into_a_pairing_message() -> None:
     findings = requirements.MAX_FINDINGS * [Finding("table_missing", "x" * 150, "y" * 80).as_dict()]
     survey = Database(0).told(Scope(tables)) | {"findings": findings}
     assert len(json.dumps(survey)) < pairing.MAX_MESSAGE - 1000
-    assert len(DatabaseFacts.from_dict(survey).tables) == MAX_TABLES
+    assert len(SurveyedDatabase.from_dict(survey).tables) == MAX_TABLES
 
 
 def test_survey_survives_a_json_round_trip() -> None:
-    parsed = DatabaseFacts.from_dict({**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]})
-    assert DatabaseFacts.from_dict(json.loads(json.dumps(parsed.to_dict()))) == parsed
+    parsed = SurveyedDatabase.from_dict({**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]})
+    assert SurveyedDatabase.from_dict(json.loads(json.dumps(parsed.to_dict()))) == parsed
 
 
 def test_every_finding_has_a_test() -> None:

@@ -128,7 +128,7 @@ def test_set_up_job_during_cluster_creation_removes_nothing(
     monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
     replication.set_up()
     assert replicator.asked[-1] == "forget"
-    with replication.ready_alone():
+    with replication.preparing_new_cluster():
         replication.set_up()
         assert replicator.asked[-1] == "configure"
     replication.set_up()  # no cluster has come of it
@@ -274,7 +274,7 @@ def test_join_reports_in_time_why_replication_has_not_started(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replicator.frozen = True
-    assert [entry.key for entry in replication.first_steps()] == ["not_following"]
+    assert [entry.key for entry in replication.await_replication_start()] == ["not_following"]
     assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
     replicator.frozen = False
 
@@ -284,12 +284,12 @@ def test_join_reports_in_time_why_replication_has_not_started(
 
     monkeypatch.setattr(clock, "sleep", sleep)
     replicator.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
-    (finding,) = replication.first_steps()
+    (finding,) = replication.await_replication_start()
     assert "no such certificate" in finding.text
     assert finding.remedy == "Prepare it."
     assert not finding.blocking
     replicator.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
-    assert replication.first_steps() == []
+    assert replication.await_replication_start() == []
 
 
 def test_peer_info_request_is_retried_with_a_longer_timeout(replication: ReplicationManager) -> None:

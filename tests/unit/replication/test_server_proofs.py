@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.replication.server_proofs import commits_wait, server_is_fit
+from flask_hsmx_cluster.replication.server_proofs import prove_server_ready, prove_synchronous_commits
 
 WAITED = {"synchronous": True, "waited": True, "observed_at": 7.0}
 RELEASED = {"synchronous": False, "waited": False, "observed_at": 7.0}
@@ -10,21 +10,21 @@ AUDITED = {"problem": "", "observed_at": 5.0}
 
 
 def test_synchronous_commits_are_proven_only_by_a_test_commit_that_waited() -> None:
-    proof = commits_wait(WAITED)
+    proof = prove_synchronous_commits(WAITED)
     assert (proof.holds, proof.observed_at) == (True, 7.0)
-    assert commits_wait({}).observed_at is None
+    assert prove_synchronous_commits({}).observed_at is None
     for commit in ({}, RELEASED, WAITED | {"waited": False}, WAITED | {"synchronous": False}):
-        assert not commits_wait(commit).holds
+        assert not prove_synchronous_commits(commit).holds
 
 
 def test_server_proof_needs_audit_and_commit_and_has_the_older_time() -> None:
-    proof = server_is_fit(AUDITED, RELEASED)
+    proof = prove_server_ready(AUDITED, RELEASED)
     assert (proof.holds, proof.observed_at) == (True, 5.0)
-    assert server_is_fit({}, RELEASED).observed_at is None
-    assert server_is_fit(AUDITED, {}).observed_at is None
-    assert not server_is_fit(AUDITED, RELEASED | {"waited": True}).holds
+    assert prove_server_ready({}, RELEASED).observed_at is None
+    assert prove_server_ready(AUDITED, {}).observed_at is None
+    assert not prove_server_ready(AUDITED, RELEASED | {"waited": True}).holds
 
 
 def test_audit_problem_becomes_the_text_of_the_failed_proof() -> None:
-    proof = server_is_fit(AUDITED | {"problem": "fsync is off."}, RELEASED)
+    proof = prove_server_ready(AUDITED | {"problem": "fsync is off."}, RELEASED)
     assert (proof.holds, proof.text) == (False, "fsync is off.")

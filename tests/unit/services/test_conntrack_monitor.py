@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
-from flask_hsmx_cluster.services.text import traffic
+from flask_hsmx_cluster.services.text import describe_traffic
 from tests.unit.services.peer_requests import deliver
 
 DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
@@ -73,7 +73,7 @@ def test_both_gateways_name_the_blocked_direction_in_one_alarm(
     assert alarm_of_a == alarm_of_b
     assert expected in alarm_of_a
     assert len(pair.events) == 2
-    ((row, remedy),) = traffic({"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status())
+    ((row, remedy),) = describe_traffic({"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status())
     assert (row.kind, row.text) == ("warn", alarm_of_a)
     assert "3780/udp" in remedy
     pair.statuses["b"] |= {"hears": True, "silent": []}

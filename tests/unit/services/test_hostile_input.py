@@ -15,11 +15,11 @@ from typing import Any, ClassVar
 import pytest
 
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
 from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.pppoe.config import Connection
 from flask_hsmx_cluster.pppoe.pppd import Pppd
 from flask_hsmx_cluster.services import conntrack, hooks, managed_services, subprocesses
 from flask_hsmx_cluster.services.config import service_from

@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ServicesProcess
 from flask_hsmx_cluster.decision import events
 from flask_hsmx_cluster.decision.model import Term
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
@@ -25,6 +24,7 @@ from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
 from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
+from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
 from tests.waiting import within
 
@@ -343,16 +343,16 @@ def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: Servic
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link.ask("configure", setup=setup)
     term = Term(4, "a")
-    assert client.go(BEFORE_ACTIVE, "why", term)
+    assert client.set_stage(BEFORE_ACTIVE, "why", term)
     assert stages(client) == [events.ServicesReady(term, False)]
-    assert not client.go(ACTIVE, "why", term)
+    assert not client.set_stage(ACTIVE, "why", term)
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     for _ in range(3):
-        client.pet(boot_time_s())
-    assert client.go(BEFORE_PASSIVE, "why", term)
+        client.feed_watchdog(boot_time_s())
+    assert client.set_stage(BEFORE_PASSIVE, "why", term)
     assert stages(client) == [events.ServicesReady(term, True)]
     assert not processes(f"{tmp_path}:x")
-    client.go(ACTIVE, "why", term)
+    client.set_stage(ACTIVE, "why", term)
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
     assert within(20, lambda: not processes(f"{tmp_path}:x"))
@@ -363,14 +363,16 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link.ask("configure", setup=setup)
-    client.go(ACTIVE, "why", Term(4, "a"))
+    client.set_stage(ACTIVE, "why", Term(4, "a"))
     assert within(20, lambda: processes(f"{tmp_path}:x"))
     link.ask("configure", setup={**setup, "bound_s": 0.01})
-    client.pet(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
+    client.feed_watchdog(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
     assert within(20, lambda: not processes(f"{tmp_path}:x"))
     assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
     link.ask("configure", setup=setup)
-    assert within(20, lambda: client.pet(boot_time_s()) or processes(f"{tmp_path}:x")), "it has only stood still"
+    assert within(20, lambda: client.feed_watchdog(boot_time_s()) or processes(f"{tmp_path}:x")), (
+        "it has only stood still"
+    )
 
 
 def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(

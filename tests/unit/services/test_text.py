@@ -12,7 +12,7 @@ TRACKING = {"state": "running", "active": False, "problem": "", "entries": {"own
 WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 35.0, "through_peer": True}
 
 
-def describe(**told: Any) -> services_words.ServicesWords:
+def describe(**told: Any) -> services_words.ServicesSummary:
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **told}
     summary = services_words.describe({"services": services, "cluster": {}, "alarms": []})
     assert summary is not None

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.networks.config import Alias, Network, Route
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.settings.model import Advanced, can_lock_out
 from tests.unit.gateways import World
 

@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.replication.connections import with_table
+from flask_hsmx_cluster.replication.connections import describe_apply_error
 from flask_hsmx_cluster.sentence import Sentence
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.settings.redaction import redacted, redacted_output, without_row_values
@@ -46,7 +46,7 @@ def test_a_row_that_a_database_error_quotes_is_removed(message: str, tmp_path: P
     store.store_event("test", "info", message, [message])
     [event] = store.events()
     store.close()
-    for text in (with_table(message, "t"), redacted(message, ()), event["text"], *event["evidence"]):
+    for text in (describe_apply_error(message, "t"), redacted(message, ()), event["text"], *event["evidence"]):
         assert text.startswith("refused")
         assert SECRET not in text
     assert SECRET.encode() not in (tmp_path / "node.sqlite").read_bytes()
