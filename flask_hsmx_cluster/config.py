@@ -17,10 +17,10 @@ from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
 from .arbiter.config import MAX_ENDPOINTS, ArbiterConfig, parse_endpoint
+from .core.i18n.translations import LANGUAGES
 from .errors import ClusterError, ConfigError
 from .files.config import Files, Tree, check_tree_conflicts, tree_from
 from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
-from .translations import LANGUAGES
 
 T = TypeVar("T")
 #: The firmware's version, or a callable that returns it.

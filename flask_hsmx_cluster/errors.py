@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, TypedDict
 
-from .sentence import Sentence
+from .core.i18n.sentence import Sentence
 
 #: A row's values by column, as text.
 Values = dict[str, str | None]

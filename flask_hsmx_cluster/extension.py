@@ -18,23 +18,23 @@ from werkzeug.routing import BuildError
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import VERBS as VERBS
 from .control import ControlClient
+from .core.web.event_feed import EventFeed
 from .core.web.state import EXTENSION_KEY, AppState, UserName
 from .core.web.state import Action as Action
 from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
 from .entry_point import command_for
 from .errors import ConfigError
-from .event_feed import EventFeed
 from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
-from .replication.host_app import HostDatabase, host_database
-from .replication.host_database import hide_from_alembic
 from .replication.rules import Declaration
+from .replication.scope.host_app import HostDatabase, host_database
+from .replication.scope.host_database import hide_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
 
 if TYPE_CHECKING:
-    from .agent.config import AgentConfig
+    from .core.agent_config import AgentConfig
 
 
 log = logging.getLogger(__name__)
@@ -116,7 +116,8 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        from .web import layout, read_only, sessions
+        from .core.web import layout
+        from .web import read_only, sessions
 
         if EXTENSION_KEY in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
@@ -295,7 +296,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
     :param hook_runner: the command that loads this app and calls its hooks.
     """
-    from .agent.config import AgentConfig
+    from .core.agent_config import AgentConfig
 
     app_state = state()
     config = app_state.config

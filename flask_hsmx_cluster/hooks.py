@@ -16,8 +16,8 @@ from typing import Literal, NoReturn, TypedDict
 
 from flask import Flask
 
-from . import logs
-from .sentence import Sentence, with_keys
+from .core import logs
+from .core.i18n.sentence import Sentence, with_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)

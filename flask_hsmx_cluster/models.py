@@ -1,7 +1,7 @@
 """SQLAlchemy models of the node store: the state that a gateway needs without its peer or database.
 
 Settings are rows of typed columns, one set per revision. Nothing here is replicated by the database:
-revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revisions`).
+revisions travel between the agents (see :mod:`flask_hsmx_cluster.core.settings.revisions`).
 """
 
 from __future__ import annotations

@@ -8,10 +8,10 @@ import time
 from pathlib import Path
 from typing import Literal
 
+from .core.linux.clock import boot_time_s
 from .core.node.api import GetStatus
 from .core.rpc.client import ControlClient
 from .errors import ClusterError, RequestRefused
-from .linux.clock import boot_time_s
 
 Role = Literal["active", "passive", "standalone", "unknown"]
 

@@ -1,1 +1,1 @@
-"""The agent: the privileged process that joins the heartbeat, the peer and each feature's manager."""
+"""The agent's process: it assembles the core and the features, and runs them."""

@@ -16,35 +16,36 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from .. import features, logs
+from .. import features
 from ..arbiter.config import ArbiterConfig
 from ..arbiter.process import ArbiterProcess
+from ..core import logs
+from ..core.agent_config import AgentConfig
+from ..core.decision.graceful_restart import MAX_RESTART_S
+from ..core.heartbeat.loop import HeartbeatLoop
+from ..core.heartbeat.startup import TermMemory
+from ..core.heartbeat.watchdog import Watchdog, ending
+from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
-from ..decision.graceful_restart import MAX_RESTART_S
+from ..core.node.control_server import ControlServer
+from ..core.node.recovery_mode import RecoveryDispatcher
+from ..core.node.scheduler import Jobs, Periodic
+from ..core.rpc.http_client import post
+from ..core.store.background_writer import StoreWriter
+from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
 from ..files.process import FilesProcess
-from ..heartbeat.loop import HeartbeatLoop
-from ..heartbeat.startup import TermMemory
-from ..heartbeat.watchdog import Watchdog, ending
-from ..heartbeat.worker_clients import ArbiterClient, ServicesClient
-from ..linux.clock import boot_time_s
-from ..peer.http_client import post
 from ..replication.manager import database_is_prepared
 from ..replication.process import ReplicatorProcess
-from ..sentence import Sentence
 from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
 from ..startup.manager import StartupManager
 from ..uplink.tracer import Tracer
-from .config import AgentConfig
-from .control_server import ControlServer
-from .recovery_mode import RecoveryDispatcher
-from .scheduler import Jobs, Periodic
-from .store.background_writer import StoreWriter
-from .store.sqlite import StoreDamaged, StoreError
 from .wiring import open_store, register_features
 
 log = logging.getLogger("flask_hsmx_cluster.agent")

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from .. import features
+from ..core.agent_config import AgentConfig
 from ..core.node.agent import Agent
+from ..core.store.store import NodeStore
 from ..renewal.store import RenewalStore
-from .config import AgentConfig
-from .store.store import NodeStore
 
 
 def register_features(agent: Agent) -> None:

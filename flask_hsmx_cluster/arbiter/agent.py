@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from ..core.heartbeat.worker_clients import ArbiterClient
 from ..core.node.agent import Agent
-from ..heartbeat.worker_clients import ArbiterClient
 from .config import ArbiterConfig
 from .manager import ArbiterManager
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from ..values import JsonConfig
+from ..core.values import JsonConfig
 
 #: Maximum number of etcd endpoints.
 MAX_ENDPOINTS = 9

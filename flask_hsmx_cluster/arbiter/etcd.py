@@ -16,9 +16,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.rpc.http_tls import handshake_failure, read_body
 from ..errors import ClusterError, cause_of
-from ..http_tls import handshake_failure, read_body
-from ..sentence import Sentence, joined, printable_only
 from .config import ArbiterConfig, parse_endpoint
 
 #: Timeout for each of connect, handshake and reply, per member.

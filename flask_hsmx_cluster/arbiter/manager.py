@@ -5,15 +5,15 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 
-from ..agent.manager import START_TIMEOUT_S, WorkerManager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
+from ..core.heartbeat.worker_clients import ArbiterClient
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.manager import START_TIMEOUT_S, WorkerManager
+from ..core.node.scheduler import Periodic
 from ..errors import Finding
-from ..heartbeat.worker_clients import ArbiterClient
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
 from . import api
 from .config import ArbiterConfig
 from .process import ArbiterProcess

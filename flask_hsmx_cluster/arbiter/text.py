@@ -5,7 +5,7 @@ from __future__ import annotations
 from ..core.health.status import Status
 from ..core.health.text import Row, peer_name
 from ..core.i18n.formats import format_duration
-from ..translate import gettext as _
+from ..core.i18n.translate import gettext as _
 from .api import STATUS
 
 

@@ -1,7 +1,7 @@
 """The titles of this feature's events and alarms."""
 
 from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
-from ..sentence import Sentence
+from ..core.i18n.sentence import Sentence
 
 EVENT_TITLES.update(
     arbiter=Sentence("Arbiter"),

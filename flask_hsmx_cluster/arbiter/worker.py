@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from enum import Enum, auto
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from ..core.rpc.worker_api import AcquireGrant, ArbiterReachabilityEvent, ArbiterVerdict, GrantEvent, ReleaseGrant
 from ..errors import ConfigError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from .api import Configure
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer

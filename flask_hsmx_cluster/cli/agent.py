@@ -27,22 +27,22 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
+from ..core.decision.graceful_restart import MAX_RESTART_S
 from ..core.health.status import Status
 from ..core.health.text import describe_role
 from ..core.i18n.formats import format_milliseconds
+from ..core.i18n.translate import gettext as _
+from ..core.linux import file_io
+from ..core.linux.interpreter import module_command
 from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
 from ..core.rpc.request import arguments_of
-from ..decision.graceful_restart import MAX_RESTART_S
 from ..errors import AgentUnavailable, ConfigError
 from ..hooks import HookRunner
 from ..installation import host_app
-from ..linux import file_io
-from ..linux.interpreter import module_command
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import Time
 from ..startup.config import LAST_GOOD, AppConfig, read_saved, take_next
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
-from ..translate import gettext as _
 from .group import cluster
 
 #: Environment variable that tells the agent on which inherited descriptor its configuration is.

@@ -8,8 +8,8 @@ from typing import Any
 import click
 from flask.cli import AppGroup, ScriptInfo
 
-from .. import user
 from ..core.cli.base import COMMANDS, HELP_POSITIONS, Section, get_login_name, print_error
+from ..core.rpc import user
 from ..entry_point import HELP, NAME
 from ..errors import ClusterError
 from ..installation import host_app

@@ -16,8 +16,8 @@ from ..core.cli.base import (
     print_finding,
     subcommand,
 )
+from ..core.i18n.translate import gettext as _
 from ..installation import machine
-from ..translate import gettext as _
 from .agent import agent_group
 
 if TYPE_CHECKING:

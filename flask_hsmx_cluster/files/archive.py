@@ -16,8 +16,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError
-from ..sentence import Sentence
 from .config import HOLDING
 from .dry_run import has_space
 from .manifest import Stamp, stamp_of

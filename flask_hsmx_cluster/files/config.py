@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from typing import Annotated, Literal
 
+from ..core.i18n.sentence import Sentence
+from ..core.values import REQUIRED, Json, JsonConfig
 from ..errors import ClusterError, ConfigError
-from ..sentence import Sentence
-from ..values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY = ".hsmx-temp"

@@ -7,7 +7,7 @@ import stat
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 
-from ..sentence import printable_only
+from ..core.i18n.sentence import printable_only
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000

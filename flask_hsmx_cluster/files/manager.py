@@ -15,24 +15,24 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NoReturn
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import WorkerManager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
 from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.manager import WorkerManager
+from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
 from ..errors import PeerUnavailable, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s, wall_time
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
-from ..readiness import Proof
-from ..sentence import Sentence
-from ..services.participant_config import DIRECT_LINKS, ParticipantPlan
-from ..settings.model import Settings
+from ..services.planner import DIRECT_LINKS, ParticipantPlan
 from . import api
 from .config import STEPS_SOCKET, Files, Transport, choose_transport
 from .peer_api import (
@@ -47,7 +47,7 @@ from .peer_api import (
 from .preflight import LOGIN_REMEDY, host_key, login_problem
 from .process import FilesDown, FilesProcess
 from .proof import MAX_LAG_S, Comparison, Evidence
-from .status import SyncState, tree_status
+from .sync_state import SyncState, tree_status
 from .tree_alarms import tree_alarms
 from .worker_api import (
     AllowDeletions,

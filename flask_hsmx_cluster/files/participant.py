@@ -9,10 +9,10 @@ import socket
 from collections.abc import Mapping
 from contextlib import suppress
 
-from ..linux.clock import boot_time_s
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
 from ..services.interface import Participant, Transition
 from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
-from ..values import read
 from .worker_api import FILE_SYNC, FileSyncSetup
 
 #: Timeout of a step, s; less than the orchestrator allows.

@@ -8,8 +8,8 @@ from types import MappingProxyType
 from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest
+from ..core.values import between, matches, max_length
 from ..errors import RequestRefused
-from ..values import between, matches, max_length
 from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_inside
 from .ssh import public_key
 

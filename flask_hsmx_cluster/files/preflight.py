@@ -10,12 +10,12 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from ..agent.config import AgentConfig
+from ..core.agent_config import AgentConfig
+from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
-from ..sentence import Sentence
 from .config import Files, Tree, compile_exclusions, declared_files
 from .ssh import public_key
-from .status import ACCESS_REMEDY
+from .sync_state import ACCESS_REMEDY
 
 #: Counting stops at this number of files, so that it takes a second or so.
 MAX_COUNTED_FILES = 100_000

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..agent.workers import RESTARTS, WorkerDown, WorkerProcess
-from ..sentence import Sentence
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.worker_process import RESTARTS, WorkerDown, WorkerProcess
 
 
 class FilesDown(WorkerDown):

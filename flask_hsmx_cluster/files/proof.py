@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..readiness import Proof
-from ..sentence import Sentence
-from .status import RECENT_CHANGE_AGE_S
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence
+from .sync_state import RECENT_CHANGE_AGE_S
 
 #: A change may take this long to arrive, s.
 MAX_LAG_S = 3.0

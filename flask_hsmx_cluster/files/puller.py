@@ -16,10 +16,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.linux.clock import boot_time_s
+from ..core.values import write
 from ..errors import ClusterError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined, printable_only
-from ..values import write
 from . import dry_run
 from .archive import Archive, private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree
@@ -27,7 +27,7 @@ from .manifest import Stamp
 from .modes import apply_mode
 from .rsync import Source, pull
 from .state_files import StateFiles
-from .status import ACCESS_REMEDY
+from .sync_state import ACCESS_REMEDY
 from .worker_api import PullReport
 
 log = logging.getLogger(__name__)

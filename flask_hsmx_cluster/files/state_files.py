@@ -14,10 +14,10 @@ import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
+from ..core.logs import Trouble
 from ..errors import ClusterError, cause_of
-from ..linux import file_io
-from ..logs import Trouble
-from ..sentence import Sentence
 from .config import Tree, is_below, path_rules, rsync_rules, unusable_target
 from .rsync import USER, serve_text
 from .ssh import authorized_keys, known_hosts, public_key, serve_command

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from ..core.health.status import Status
 from ..core.health.text import SIGNS, Kind, Row
 from ..core.i18n.formats import format_size
-from ..sentence import joined
-from ..translate import gettext as _
-from ..translate import ngettext, number
+from ..core.i18n.sentence import joined
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import ngettext, number
 from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
 from .config import Tree
 from .inotify import Changes, Inotify
 from .manifest import Manifest, Stamp, Summary

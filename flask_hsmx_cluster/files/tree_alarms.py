@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..alarms import Alarm
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
 from .config import Tree
 from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from .peer_api import TreeDetails
-from .status import ACCESS_REMEDY, SyncState, tree_status
+from .sync_state import ACCESS_REMEDY, SyncState, tree_status
 from .worker_api import SummaryJson
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from flask import Blueprint, redirect, url_for
 
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import number
 from ..core.node.api import GetStatus
+from ..core.web import forms
+from ..core.web.access import needs
+from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, page, require_valid_form, send, show_message
 from ..core.web.state import state
 from ..core.web.status_parts import add_status_context, add_status_parts
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..translate import number
-from ..web import forms
-from ..web.access import needs
-from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, page, require_valid_form, send, show_message
 from . import text
 from .api import STATUS, AllowDeletions, SyncFiles
 from .config import Files

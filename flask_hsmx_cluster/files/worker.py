@@ -18,12 +18,12 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from ..core.values import write
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..values import write
-from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from .config import STEPS_SOCKET, Files, reportable_paths
 from .manifest import Summary
 from .puller import MAX_CONCURRENT_PASSES, Puller

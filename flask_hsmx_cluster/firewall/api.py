@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Annotated, Literal, TypedDict
 
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import Arguments, ControlRequest
+from ..core.values import max_length, named
 from ..errors import FindingJson
-from ..sentence import Sentence
-from ..values import max_length, named
 from .rules import MOST_PEERS, RuleJson, ServiceJson
 
 PeerAddresses = Annotated[list[Annotated[str, max_length(64)]], max_length(MOST_PEERS)]

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summarize_address_range
 from typing import Any
 
+from ..core.i18n.sentence import Sentence, joined, printable_only
 from ..errors import ConfigError, Finding
-from ..sentence import Sentence, joined, printable_only
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network

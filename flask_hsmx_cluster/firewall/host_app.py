@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Any
 
+from ..core.values import read
 from ..core.web.state import state
 from ..errors import ConfigError
-from ..values import read
 from .api import FirewallReport, GetFirewall
 from .check import check, stated
 from .rules import Peer, Service

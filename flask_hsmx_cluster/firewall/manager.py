@@ -5,25 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.settings.revisions import RevisionState
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused
 from ..files.config import declared_files
-from ..heartbeat.interface import HeartbeatService
-from ..linux import nftables
-from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
-from ..preflight import ports
-from ..sentence import Sentence
-from ..services.participant_config import find_conntrackd
+from ..services.planner import find_conntrackd
 from ..settings.api import PortReport, ReportPorts
 from ..settings.preflight import Report
-from ..settings.revisions import RevisionState
-from . import api
+from . import api, port_probes
 from . import rules as firewall_rules
 from .check import allowed, check, closes
 from .nft_table import NftTable, sources_of
@@ -193,7 +192,7 @@ class FirewallManager(Manager):
         heard = None
         try:
             reply = self._rpc.send(ProbePorts(services=peer_services))
-            yield from ports.check_probe_results(reply.tried, routes_from_peer, peer.name, own, self._config)
+            yield from port_probes.check_probe_results(reply.tried, routes_from_peer, peer.name, own, self._config)
             peer_services = reply.services
             heard = reply.heard
         except ClusterError as error:
@@ -211,17 +210,19 @@ class FirewallManager(Manager):
                 ),
                 blocking=False,
             )
-        yield from ports.check_probe_results(
-            ports.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
+        yield from port_probes.check_probe_results(
+            port_probes.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
         )
-        yield from ports.check_heartbeats(self._links_up(), routes_from_peer, port, peer.name, own)
+        yield from port_probes.check_heartbeats(self._links_up(), routes_from_peer, port, peer.name, own)
         if heard is not None:
-            yield from ports.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
+            yield from port_probes.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
 
     @handles(ProbePorts)
     def probe_ports(self, request: ProbePorts) -> ProbeReport:
         routes = routes_between(self._cluster.require_settings(), self._cluster.node_id, request.sender)
-        return ProbeReport(ports.probe_ports(routes, request.services), self._services_to_probe(), self._links_up())
+        return ProbeReport(
+            port_probes.probe_ports(routes, request.services), self._services_to_probe(), self._links_up()
+        )
 
     @handles(ReportPorts)
     def report_ports(self, request: ReportPorts) -> PortReport:

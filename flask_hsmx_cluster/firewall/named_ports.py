@@ -14,9 +14,9 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ..linux import nftables
-from ..linux.nftables import ToolFailed
-from ..sentence import printable_only
+from ..core.i18n.sentence import printable_only
+from ..core.linux import nftables
+from ..core.linux.nftables import ToolFailed
 from . import dnsmasq
 
 #: The packet mark by which the agent's own routing rules select.

@@ -12,13 +12,13 @@ from contextlib import suppress
 from ipaddress import ip_address
 from typing import Protocol
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.linux.clock import boot_time_s
+from ..core.settings.revisions import Revision
+from ..core.values import Address
 from ..errors import ClusterError
-from ..linux import nftables
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..settings.revisions import Revision
-from ..values import Address
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
 #: Addresses that are about to be tried are let in for so long, s.
@@ -29,7 +29,7 @@ Record = Callable[[str, str, str, list[str]], None]
 
 
 class Nftables(Protocol):
-    """The interface of :mod:`~flask_hsmx_cluster.linux.nftables`."""
+    """The interface of :mod:`~flask_hsmx_cluster.core.linux.nftables`."""
 
     def listed(self, name: str) -> str: ...
 

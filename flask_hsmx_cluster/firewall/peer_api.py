@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..core.rpc.request import PeerRequest
-from ..values import PortNumber, Text, max_length, one_of, read
+from ..core.values import PortNumber, Text, max_length, one_of, read
 from .rules import Service, Use
 
 #: The number of ports of one gateway that are probed at most.

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal, TypedDict
 
+from ..core.settings.model import LinkKind, Settings
+from ..core.values import Address
 from ..files.config import FIRST_WITH_SSH, numbers
-from ..settings.model import LinkKind, Settings
-from ..values import Address
 
 Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")

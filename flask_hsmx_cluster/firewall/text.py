@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..translate import gettext as _
+from ..core.i18n.translate import gettext as _
 from .api import FirewallReport
 from .rules import RuleJson, ServiceJson
 

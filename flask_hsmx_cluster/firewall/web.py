@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 from flask import Blueprint, Response, jsonify, request
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
+from ..core.web.access import needs
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, json_error, page, send
 from ..errors import AgentUnavailable, ClusterError
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..web.access import needs
-from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, json_error, page, send
 from . import text
 from .host_app import firewall_report
 from .rules import MOST_PEERS

@@ -6,10 +6,10 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ..core.health.events import EventJson
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest, WebRequest
 from ..core.rpc.schema import Description
-from ..sentence import Sentence
-from ..values import between, matches, named, one_of
+from ..core.values import between, matches, named, one_of
 from .config import INCIDENT_ID, SPANS, SUPPORT_PARTS
 
 SpanName = Annotated[str, one_of(*SPANS)]

@@ -18,11 +18,11 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from ..core.health.events import EventJson
+from ..core.i18n.sentence import Sentence, keys_in, restored
+from ..core.logs import plain_line
+from ..core.values import between, max_length
 from ..errors import RequestRefused, cause_of
-from ..logs import plain_line
 from ..models import MAX_EVENTS
-from ..sentence import Sentence, keys_in, restored
-from ..values import between, max_length
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")

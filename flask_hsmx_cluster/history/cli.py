@@ -23,12 +23,12 @@ from ..core.cli.base import (
     wants_json,
 )
 from ..core.cli.options import int_range
+from ..core.i18n.translate import format_time
+from ..core.linux import file_io
 from ..core.node.api import EventList, EventQuery, ListEvents
 from ..core.web.state import state
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..linux import file_io
 from ..signals import event_recorded
-from ..translate import format_time
 from . import api, support_file, text
 from .config import INCIDENT_ID, SPANS
 

@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from math import ceil, floor, log10
 from typing import Literal, NamedTuple
 
-from ..translate import format_time, local_time
+from ..core.i18n.translate import format_time, local_time
 from . import text
 from .api import GapJson, GraphPoint, Graphs, History, PeriodJson
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
-from ..decision import reasons
+from ..core.decision import reasons
 from .api import GapJson
 from .archive import ArchivedEvent, EventHeader
 from .timeline import MAX_HANDOVER_S, Point, iso, outage_of

@@ -9,7 +9,7 @@ import subprocess
 from contextlib import suppress
 from typing import TypedDict
 
-from ..linux.clock import wall_time
+from ..core.linux.clock import wall_time
 from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"

@@ -9,16 +9,16 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
+from ..core.agent_config import AgentConfig
 from ..core.health.status import PeerStatus
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..errors import ClusterError, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
 from . import api, gaps, timeline
 from .archive import MAX_ROWS, METRICS, Archive, EventHeader, to_event_json
 from .config import SPANS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest
-from ..values import between, max_length
+from ..core.values import between, max_length
 from .api import SupportPart
 from .archive import MAX_ROWS, MAX_TIME, ArchivedEvent, RowId
 

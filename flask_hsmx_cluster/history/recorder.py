@@ -9,14 +9,14 @@ from collections import deque
 from contextlib import suppress
 from datetime import datetime
 
-from ..agent.cluster import Cluster
-from ..agent.store.store import NodeStore
 from ..core.health.snapshot import Snapshot
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.peer import PeerRPC
 from ..core.rpc.dispatch import handles
+from ..core.store.store import NodeStore
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
 from .archive import MAX_ROWS, MAX_TIME, Archive, RecordedCluster, Sample, Table
 from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 

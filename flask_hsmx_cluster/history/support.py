@@ -10,23 +10,23 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TypedDict
 
-from .. import logs
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.store.store import NodeStore
+from ..core import logs
+from ..core.agent_config import AgentConfig
 from ..core.health.status import Status
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.node.cluster import Cluster
+from ..core.node.peer import PeerRPC
+from ..core.redaction import redacted, secrets_in
 from ..core.rpc.dispatch import handles
+from ..core.settings.model import to_dict
+from ..core.settings.revisions import Revision
+from ..core.store.store import NodeStore
+from ..core.values import write
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..peer.rpc import PeerRPC
 from ..replication.quarantine.masking import mask_event, mask_status
-from ..sentence import Sentence
 from ..settings.api import CurrentSettings
 from ..settings.credentials import without_tokens
-from ..settings.model import to_dict
-from ..settings.redaction import redacted, secrets_in
-from ..settings.revisions import Revision
-from ..values import write
 from . import machine
 from .api import GetSupportPart, SupportPart
 from .archive import ArchivedEvent, to_event_json

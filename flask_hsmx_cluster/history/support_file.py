@@ -8,15 +8,15 @@ from datetime import UTC, datetime
 
 from flask import current_app
 
-from .. import values
+from ..core import values
 from ..core.health.status import PeerStatus
+from ..core.linux.clock import wall_time
 from ..core.node.api import GetStatus
+from ..core.redaction import redacted, secrets_in
 from ..core.rpc.request import ControlRequest, Reply
 from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError
-from ..linux.clock import wall_time
-from ..replication.host_app import host_database
-from ..settings.redaction import redacted, secrets_in
+from ..replication.scope.host_app import host_database
 from . import machine
 from .api import GetGraphs, GetSupportPart, Graphs, MissingPart, SupportFile, SupportGateway
 from .config import SUPPORT_PARTS

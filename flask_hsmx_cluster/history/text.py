@@ -8,9 +8,9 @@ from ..core.health.events import EventJson
 from ..core.health.text import describe_link
 from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
 from ..core.i18n.formats import format_duration, format_milliseconds, format_size
-from ..sentence import Sentence
-from ..translate import format_time, ngettext, number
-from ..translate import gettext as _
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import format_time, ngettext, number
+from ..core.i18n.translate import gettext as _
 from .api import GapJson, GraphPoint, IncidentDetails, IncidentSummary, LaneJson, PeriodJson
 
 

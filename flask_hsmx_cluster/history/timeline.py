@@ -11,8 +11,8 @@ from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
-from ..decision import reasons
-from ..sentence import Sentence
+from ..core.decision import reasons
+from ..core.i18n.sentence import Sentence
 from .api import IncidentSummary, OutageJson, PeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
 

@@ -8,14 +8,14 @@ from types import SimpleNamespace
 
 from flask import Blueprint, Response, abort, render_template, request
 
+from ..core.i18n.sentence import Sentence
 from ..core.node.api import ListEvents
+from ..core.web.access import needs
 from ..core.web.masks import add_mask
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
+from ..core.web.page import PageResponse, page, send
 from ..errors import ClusterError
 from ..replication.quarantine.masking import mask_event
-from ..sentence import Sentence
-from ..web.access import needs
-from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import PageResponse, page, send
 from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS

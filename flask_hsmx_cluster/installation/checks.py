@@ -17,19 +17,19 @@ from itertools import islice
 from pathlib import Path
 from typing import TypedDict
 
-from ..agent.config import AgentConfig
 from ..config import ConfigVars
+from ..core.agent_config import AgentConfig
 from ..core.health.status import Status
+from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
+from ..core.settings.model import Settings, from_dict
 from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError, Finding, FindingJson, cause_of
-from ..linux.nftables import run
 from ..pppoe import pppd
 from ..replication import commands as database
 from ..replication.manager import link_addresses
 from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
-from ..settings.model import Settings, from_dict
 from ..version import __version__
 from . import host_app, machine, unit
 

@@ -18,14 +18,14 @@ from flask import Flask, current_app
 from flask.cli import ScriptInfo
 
 from .. import extension
-from ..agent.config import AgentConfig
 from ..config import DEFAULT_STATE_DIR, ConfigVars
+from ..core.agent_config import AgentConfig
 from ..core.health.status import Status
+from ..core.i18n.sentence import printable_only
+from ..core.linux.interpreter import module_command
+from ..core.redaction import redacted, secrets_in
 from ..core.web.state import EXTENSION_KEY
 from ..errors import ClusterError, ConfigError, Finding
-from ..linux.interpreter import module_command
-from ..sentence import printable_only
-from ..settings.redaction import redacted, secrets_in
 from ..startup.config import LAST_GOOD, AppConfig, read_saved
 from ..startup.loader import APP_TIMEOUT_S, Failure
 from ..web.read_only import is_refusal

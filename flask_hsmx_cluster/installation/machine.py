@@ -16,12 +16,12 @@ from pathlib import Path
 
 from ..config import Config, ConfigVars
 from ..control import ControlClient
+from ..core.linux import file_io
+from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
+from ..core.linux.nftables import ToolFailed, run
+from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
-from ..linux import file_io
-from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
-from ..linux.nftables import ToolFailed, run
-from ..linux.ports import write_sysctl
 from ..pppoe import pppd
 from . import unit
 
@@ -181,7 +181,10 @@ class Installer:
 
     def _require_standalone(self) -> None:
         """Refuse to purge a cluster member: without its node store it could not write shared tables."""
-        from ..agent.store.store import FILE_NAME, NodeStore  # it takes a while to load
+        from ..core.store.store import (
+            FILE_NAME,  # it takes a while to load
+            NodeStore,  # it takes a while to load
+        )
 
         path = self._config.state_dir / FILE_NAME
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypedDict
 
 from ..core.rpc.request import WebRequest
-from ..values import named
+from ..core.values import named
 
 
 class InterfaceRow(TypedDict):

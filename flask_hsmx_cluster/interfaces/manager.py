@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.scheduler import Periodic
 from .other_managers import check_forwarding, check_managers, describe_manager, managers_of
 
 #: Periods of the jobs, s.

@@ -16,12 +16,12 @@ from itertools import islice
 from pathlib import Path
 from types import MappingProxyType
 
+from ..core.heartbeat import topology
+from ..core.i18n.sentence import Sentence
+from ..core.linux.netlink import RequestSocket
+from ..core.linux.ports import forwards
+from ..core.settings.model import Settings
 from ..errors import Finding
-from ..heartbeat import topology
-from ..linux.netlink import RequestSocket
-from ..linux.ports import forwards
-from ..sentence import Sentence
-from ..settings.model import Settings
 
 #: Limits of the search: bytes per file, files per directory, and processes.
 MAX_BYTES = 64 * 1024

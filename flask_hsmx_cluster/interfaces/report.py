@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..core.health.ports import PortJson
+from ..core.values import write
 from ..errors import ClusterError
+from ..settings import interface_edit
 from ..settings.client import FormedSettings, peer_id_of
-from ..values import write
-from . import edit
 from .api import InterfaceReport
 
 
@@ -23,11 +23,11 @@ def build_report(
     :param error: why the other gateway's ports are not known.
     """
     settings = current["settings"]
-    rows = edit.rows(settings, current["node_id"], ports)
-    peer = edit.fetched(settings, peer_id_of(current), [row.port for row in rows], peer_ports or [])
+    rows = interface_edit.rows(settings, current["node_id"], ports)
+    peer = interface_edit.fetched(settings, peer_id_of(current), [row.port for row in rows], peer_ports or [])
     return {
         "interfaces": write(rows),
-        "read_back": write(edit.read_back(settings, current["node_id"], ports, peer_ports)),
+        "read_back": write(interface_edit.read_back(settings, current["node_id"], ports, peer_ports)),
         "fetched": write(peer.addresses),
         "unmatched": list(peer.unmatched) if peer_ports is not None else [],
         "unanswered": write(error.as_dict()) if error else None,

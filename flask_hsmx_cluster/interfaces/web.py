@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from flask import Blueprint, Response, jsonify
 
+from ..core.web import page
+from ..core.web.access import needs
+from ..core.web.page import json_error, send
 from ..errors import ClusterError
+from ..settings import interface_edit
 from ..settings.api import GetSettings
 from ..settings.client import require_formed
-from ..web import page
-from ..web.access import needs
-from ..web.page import json_error, send
-from . import edit
 from .report import build_report
 
 
@@ -23,6 +23,8 @@ def register(blueprint: Blueprint) -> None:
 def api_interfaces() -> Response:
     """Return the configured and the current addresses of both gateways."""
     try:
-        return jsonify(build_report(require_formed(send(GetSettings())), page.ports(), *edit.ask_peer_ports(send)))
+        return jsonify(
+            build_report(require_formed(send(GetSettings())), page.ports(), *interface_edit.ask_peer_ports(send))
+        )
     except ClusterError as error:
         return json_error(error)

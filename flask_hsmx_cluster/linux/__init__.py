@@ -1,1 +1,1 @@
-"""The Linux kernel's interfaces: netlink, packet sockets, nftables, the boot clock."""
+"""Holds one program under the name by which a running agent of version 0.2.0 starts it."""

@@ -8,7 +8,7 @@ import sys
 from functools import cache
 from ipaddress import ip_address
 
-from .. import logs
+from ..core import logs
 
 #: Offsets of the sender's and the target's IPv4 address in an ARP frame.
 _SENDER_AT = 28

@@ -1,1 +1,1 @@
-"""Only the former path of the frame builder. The Linux interfaces are in :mod:`..linux`."""
+"""Guest networks, IP aliases and routes, which live on the active gateway."""

@@ -12,11 +12,11 @@ import sys
 from functools import partial
 from typing import NotRequired, TypedDict
 
-from .. import logs
+from ..core import logs
+from ..core.i18n.sentence import Sentence, joined, with_keys
 from ..core.settings.json_form import TargetJson
 from ..core.settings.notify import Target
 from ..errors import ClusterError, cause_of
-from ..sentence import Sentence, joined, with_keys
 from . import mail, syslog, webhook
 from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
 from .message import Message, MessageJson

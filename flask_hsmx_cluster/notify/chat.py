@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from ..core.settings.notify import Target
-from ..values import Json
+from ..core.values import Json
 from .localised import LocalisedLayout
 from .message import Message
 

@@ -17,10 +17,10 @@ from ..core.cli.base import (
 )
 from ..core.settings import notify as config
 from ..core.settings.json_form import SettingsJson, TargetJson
+from ..core.values import Json, read
 from ..errors import ChecksFailed
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
-from ..values import Json, read
 from .api import STATUS, SendTestMessage, TargetStatus
 from .parsing import normalise_target
 from .web import TARGETS, check_target, describe_state, describe_test

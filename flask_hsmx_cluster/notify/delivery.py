@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
+from ..core.i18n.sentence import Sentence, printable_only
+from ..core.redaction import without
+from ..core.rpc.http_tls import OLD_TLS_VERSION, handshake_failure
 from ..errors import ClusterError, cause_of
-from ..http_tls import OLD_TLS_VERSION, handshake_failure
-from ..sentence import Sentence, printable_only
-from ..settings.redaction import without
 
 
 class _Connection(Protocol):

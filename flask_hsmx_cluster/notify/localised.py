@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from ..sentence import Sentence
-from ..translations.catalog import Translator
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translations.catalog import Translator
 from .message import Layout, Notice
 
 

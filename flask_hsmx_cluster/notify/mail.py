@@ -14,9 +14,9 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
+from ..core.i18n.sentence import Sentence, joined
+from ..core.redaction import secrets_in
 from ..core.settings.notify import Target, mail_server
-from ..sentence import Sentence, joined
-from ..settings.redaction import secrets_in
 from .delivery import (
     CHECK_PORT,
     REPLY_TIMEOUT_S,

@@ -12,21 +12,21 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from itertools import islice
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import provides
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.notify import Target
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..linux.clock import boot_time_s, wall_time
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence, joined
 from . import api, policy
 from .message import Message, Notice, clean
 from .peer_api import AlarmText, ForwardNotices, NotificationHistory, ReportedAlarm

@@ -7,9 +7,9 @@ from dataclasses import dataclass, replace
 from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
+from ..core.i18n.sentence import Sentence, joined, printable_only, restored, with_keys
 from ..core.settings.notify import SEVERITIES
-from ..sentence import Sentence, joined, printable_only, restored, with_keys
-from ..values import REQUIRED, between, one_of, read, write
+from ..core.values import REQUIRED, between, one_of, read, write
 
 #: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
 #: be notified. ``event``: a recorded event. ``test``: an operator's test.

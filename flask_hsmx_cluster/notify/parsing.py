@@ -1,6 +1,6 @@
 """Reads a target as people type it, for pages, command line and REST.
 
-What is not understood is left as it is, for :mod:`.rules` to refuse.
+What is not understood is left as it is, for :mod:`..settings.sections.notify` to refuse.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ from contextlib import suppress
 from ipaddress import IPv6Address
 
 from ..core.settings.notify import MAX_URL_LENGTH
+from ..core.values import Json
 from ..settings.parsing import tidy
-from ..values import Json
-from .rules import MAILBOX
+from ..settings.sections.notify import MAILBOX
 
 #: ``"Any name" <address>``, ``Dr. Surname, Name <address>``, a ``(comment)``, or a bare address.
 _RECIPIENT = re.compile(r"""(?:"[^"]*" ?|(?:[^\W\d](?:[\w' -]|\. )*,)?[^@<>,;"]*)<([^<>]+)>|\([^()@]*\)|([^ ,;<]+|<)""")

@@ -9,9 +9,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.i18n.sentence import Sentence, joined
 from ..core.settings.notify import SEVERITIES
-from ..sentence import Sentence, joined
-from ..values import between
+from ..core.values import between
 from .message import Notice, at_least
 
 #: Notices within this time are batched into one message, s.

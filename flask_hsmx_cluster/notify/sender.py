@@ -8,12 +8,12 @@ import subprocess
 from contextlib import suppress
 from typing import BinaryIO
 
-from ..agent.workers import BARE, parse_message
+from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.linux.interpreter import module_command
+from ..core.rpc.worker_process import BARE, parse_message
 from ..core.settings.notify import Target
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..linux.interpreter import module_command
-from ..sentence import Sentence
 from .message import Message
 
 #: A sender is killed after this time, s; sooner for a test, because an operator is waiting.

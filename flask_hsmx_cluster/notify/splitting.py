@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.settings.notify import SEVERITIES
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
 from .delivery import ContentRefused, DeliveryFailed, PartlyDelivered
 from .message import Message, Notice
 

@@ -10,12 +10,12 @@ import logging
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
+from ..core.i18n.sentence import restored, with_keys
+from ..core.linux import file_io
+from ..core.linux.clock import Moment, boot_time_s
+from ..core.logs import Trouble
+from ..core.values import read, write
 from ..errors import cause_of
-from ..linux import file_io
-from ..linux.clock import Moment, boot_time_s
-from ..logs import Trouble
-from ..sentence import restored, with_keys
-from ..values import read, write
 from .policy import StoredTarget, TargetState
 
 log = logging.getLogger(__name__)

@@ -10,9 +10,9 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
+from ..core.i18n.sentence import Sentence
 from ..core.settings.notify import Target, syslog_server
 from ..errors import cause_of
-from ..sentence import Sentence
 from . import message
 from .delivery import SOCKET_TIMEOUT_S, DeliveryFailed, failure
 from .message import Message, Notice

@@ -8,28 +8,28 @@ from typing import Annotated, Any
 from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import ngettext
 from ..core.node.api import GetStatus
+from ..core.settings import model
 from ..core.settings import notify as config
 from ..core.settings.json_form import (
     SettingsJson,
     TargetJson,
     read_object,
 )
+from ..core.values import read
+from ..core.web.access import needs
+from ..core.web.form_fields import ChoiceField, clean, trimmed
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, require_valid_form, send, show_message
 from ..errors import Finding
-from ..sentence import Sentence
-from ..settings import model
+from ..settings.entries import EntryForm, EntryPage
 from ..settings.fields import NamedEntries
 from ..settings.form_fields import number
 from ..settings.forms import RevisionForm
-from ..translate import gettext as _
-from ..translate import ngettext
-from ..values import read
-from ..web.access import needs
-from ..web.entries import EntryForm, EntryPage
-from ..web.form_fields import ChoiceField, clean, trimmed
-from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, require_valid_form, send, show_message
-from . import rules
+from ..settings.sections import notify
 from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
 from .parsing import normalise_target
 
@@ -160,10 +160,10 @@ def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -
     :param wanted: the settings with it; ``present``: those in force.
     """
     path = TARGETS.path(wanted, row["name"])
-    if findings := list(rules.check_sizes(row, path)):
+    if findings := list(notify.check_sizes(row, path)):
         return findings
     settings = model.from_dict(wanted)
-    findings = rules.check(settings) + rules.check_new(settings, model.from_dict(present))
+    findings = notify.check(settings) + notify.check_new(settings, model.from_dict(present))
     return [finding for finding in findings if finding.field.startswith(path)]
 
 

@@ -10,11 +10,11 @@ import ssl
 import time
 from typing import TypedDict
 
+from ..core.i18n.sentence import Sentence
+from ..core.redaction import secrets_in
+from ..core.rpc.http_tls import read_body
 from ..core.settings.notify import Target, webhook
 from ..errors import cause_of
-from ..http_tls import read_body
-from ..sentence import Sentence
-from ..settings.redaction import secrets_in
 from .chat import BUILDERS, Request
 from .config import webhook_format
 from .delivery import (

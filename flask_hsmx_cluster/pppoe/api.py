@@ -6,9 +6,9 @@ from typing import Annotated, TypedDict
 
 from ..core.health.status import Section
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest
-from ..sentence import Sentence
-from ..values import max_length
+from ..core.values import max_length
 
 
 class ConnectionStatus(TypedDict):

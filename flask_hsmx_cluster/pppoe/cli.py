@@ -16,9 +16,9 @@ from ..core.cli.base import (
 )
 from ..core.settings import pppoe as config
 from ..core.settings.json_form import ConnectionJson, SettingsJson
+from ..core.values import Json, read
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import list_entries, save_change, save_entry
-from ..values import Json, read
 from .api import STATUS, ConnectionStatus, SetConnection
 from .web import CONNECTIONS, unknown_state
 

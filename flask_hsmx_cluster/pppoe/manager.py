@@ -12,25 +12,25 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from pathlib import Path
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import DORMANT_S, Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.health.status import provides
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.linux.netlink import RequestSocket
+from ..core.node.cluster import Cluster
+from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.settings.model import Settings
 from ..core.settings.pppoe import Connection
+from ..core.store.store import NodeStore
+from ..core.values import write
 from ..errors import ClusterError, RequestRefused
-from ..linux.clock import boot_time_s
-from ..linux.netlink import RequestSocket
-from ..peer.rpc import PeerRPC
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence
 from ..services.manager import ServicesManager
-from ..services.participant_config import ParticipantPlan, watchdog_timeout_s
-from ..settings.model import Settings
-from ..values import write
+from ..services.planner import ParticipantPlan, watchdog_timeout_s
 from . import api, pppd
 from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, StoreSessions
 from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection

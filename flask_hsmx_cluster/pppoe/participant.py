@@ -17,15 +17,15 @@ import threading
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.logs import Trouble
 from ..core.rpc.dispatch import handles
 from ..core.settings.pppoe import Connection
+from ..core.values import read, write
 from ..errors import ConfigError, RequestRefused
-from ..linux.clock import boot_time_s
-from ..logs import Trouble
-from ..sentence import Sentence, joined
 from ..services.interface import Participant, Transition
-from ..values import read, write
 from .api import ConnectionStatus
 from .peer_api import Session
 from .pppd import Pppd, end_orphans, send_padt

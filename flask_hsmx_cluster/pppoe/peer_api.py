@@ -7,7 +7,7 @@ from typing import Annotated
 
 from ..core.rpc.request import PeerRequest
 from ..core.settings.pppoe import MAX_CONNECTIONS
-from ..values import between, matches, max_length
+from ..core.values import between, matches, max_length
 from .api import ConnectionResult
 
 _Mac = Annotated[str, matches("[0-9a-f]{2}(:[0-9a-f]{2}){5}")]

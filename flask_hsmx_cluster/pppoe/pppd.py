@@ -19,8 +19,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence, printable_only
 from ..errors import ConfigError, cause_of
-from ..sentence import Sentence, printable_only
 from .config import Connection
 
 #: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.

@@ -7,24 +7,24 @@ from collections.abc import Mapping
 from flask import Blueprint
 from wtforms import BooleanField, PasswordField, StringField
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings import pppoe as config
 from ..core.settings.json_form import (
     ConnectionJson,
     SettingsJson,
 )
+from ..core.values import read
+from ..core.web.access import needs
+from ..core.web.form_fields import clean, parsed_by, trimmed
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, ports, require_valid_form, send, show_message
 from ..errors import Finding
-from ..sentence import Sentence
+from ..settings.entries import EntryForm, EntryPage
 from ..settings.fields import NamedEntries
 from ..settings.form_fields import PortField, number
 from ..settings.forms import RevisionForm
-from ..translate import gettext as _
-from ..values import read
-from ..web.access import needs
-from ..web.entries import EntryForm, EntryPage
-from ..web.form_fields import clean, parsed_by, trimmed
-from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, ports, require_valid_form, send, show_message
 from .api import STATUS, SetConnection
 
 CONNECTIONS = NamedEntries[ConnectionJson](

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..core.node.agent import Agent
 from ..replication.quarantine.comparison import ComparisonManager
-from .gateways import LocalGateway
+from .local_gateway import LocalGateway
 from .manager import RehearsalManager
 
 

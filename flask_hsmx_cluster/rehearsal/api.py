@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Annotated, TypedDict
 
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest
 from ..core.rpc.schema import Description
+from ..core.values import matches, max_length, named, one_of
 from ..errors import FindingJson
-from ..sentence import Sentence
-from ..values import matches, max_length, named, one_of
 from .sheet import SHEET_ID, Result
 from .window import DAYS, MAX_ZONE, TIME_OF_DAY
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Literal
 
 from ..core.health.status import Status
+from ..core.heartbeat.worker_clients import ACTIVE
+from ..core.i18n.sentence import Sentence, joined
 from ..errors import Finding
-from ..heartbeat.worker_clients import ACTIVE
 from ..pppoe import api as pppoe_api
 from ..renewal import api as renewal_api
-from ..sentence import Sentence, joined
 from ..services import api as services_api
 from .sheet import MAX_TEXT, ServiceKind, ServiceResult
 

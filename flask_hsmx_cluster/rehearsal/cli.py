@@ -17,7 +17,7 @@ from ..core.cli.base import (
     wants_json,
 )
 from ..core.cli.options import Parsed
-from ..translate import format_time
+from ..core.i18n.translate import format_time
 from . import api, text
 from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
 

@@ -15,11 +15,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
+from ..core.i18n.sentence import Sentence, keys_in, restored
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.values import Count, Text, between, max_length, read, write
 from ..errors import RequestRefused, cause_of
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, keys_in, restored
-from ..values import Count, Text, between, max_length, read, write
 from .sheet import Sheet, Time
 from .window import Window
 

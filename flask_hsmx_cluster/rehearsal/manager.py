@@ -11,23 +11,23 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from .. import user
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import DORMANT_S, Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.decision import reasons
+from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc import user
 from ..core.rpc.dispatch import UnknownRequest, handles
-from ..decision import reasons
+from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
-from ..linux.clock import boot_time_s, wall_time
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence, joined
 from . import api, checks, peer_api
-from .gateways import LocalGateway, describe_restart
+from .local_gateway import LocalGateway, describe_restart
 from .logbook import MAX_SHEETS, Book, Logbook
 from .run import DataComparer, Run
 from .sheet import MAX_TEXT, Sheet

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Annotated
 
-from ..values import Count, Text, between, max_length
+from ..core.values import Count, Text, between, max_length
 from .sheet import Method, Outage
 
 #: Spans of one record. Beyond that, the two with the shortest gap become one.

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest
-from ..values import Count, Text, between, max_length
+from ..core.values import Count, Text, between, max_length
 from .logbook import MAX_SHEETS, Book
 from .outage import ProbeRecord, Seconds
 from .sheet import MAX_ADDRESSES, MAX_SERVICES, LongText, Milliseconds, ServiceResult, SheetId

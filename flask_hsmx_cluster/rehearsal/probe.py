@@ -16,14 +16,14 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
+from ..core.heartbeat.topology import planned_addresses, virtual_mac_of
+from ..core.i18n.sentence import Sentence
+from ..core.linux.bpf import attach_filter
+from ..core.linux.clock import boot_time_s
+from ..core.linux.ping import EchoRequest, packets
+from ..core.linux.ports import Port
+from ..core.settings.model import Settings
 from ..errors import NetworkError, cause_of
-from ..heartbeat.topology import planned_addresses, virtual_mac_of
-from ..linux.bpf import attach_filter
-from ..linux.clock import boot_time_s
-from ..linux.ping import EchoRequest, packets
-from ..linux.ports import Port
-from ..sentence import Sentence
-from ..settings.model import Settings
 from .outage import ProbeRecord, ProbeRecorder
 from .sheet import MAX_ADDRESSES
 

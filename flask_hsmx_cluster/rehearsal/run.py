@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import PeerRequest, Reply
 from ..errors import ClusterError, RequestRefused, cause_of
-from ..linux.clock import boot_time_s
 from ..replication import api as replication_api
-from ..sentence import Sentence, joined
 from .outage import Offset, ProbeRecord, compute_outage
 from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, SetProbe
 from .sheet import (

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Annotated, Literal, get_args
 
-from ..values import Constraint, Count, Text, between, matches, max_length, write
+from ..core.values import Constraint, Count, Text, between, matches, max_length, write
 
 if TYPE_CHECKING:
     from .api import SheetJson, SheetSummary

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from ..core.health.text import SIGNS
 from ..core.i18n.formats import format_milliseconds
-from ..translate import format_time, local_time, ngettext, number
-from ..translate import gettext as _
+from ..core.i18n.translate import format_time, local_time, ngettext, number
+from ..core.i18n.translate import gettext as _
 from .api import OutageJson, Plan, ServiceResultJson, SheetJson, SheetSummary, WindowStatus
 from .sheet import STEPS
 from .window import DAYS

@@ -9,15 +9,15 @@ from zoneinfo import available_timezones
 from flask import Blueprint, abort, redirect, render_template, request, url_for
 from wtforms import BooleanField, Field, StringField, ValidationError
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import zone_name
+from ..core.web import forms
+from ..core.web.access import needs
+from ..core.web.form_fields import ChoiceField, clean
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
+from ..core.web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from ..errors import ChecksFailed, RequestRefused
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..translate import zone_name
-from ..web import forms
-from ..web.access import needs
-from ..web.form_fields import ChoiceField, clean
-from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from . import text
 from .api import (
     AllowWindow,

@@ -8,9 +8,9 @@ from datetime import UTC, datetime, time, timedelta
 from typing import Annotated
 from zoneinfo import ZoneInfo, available_timezones
 
+from ..core.i18n.sentence import Sentence
+from ..core.values import Text, matches, one_of
 from ..errors import RequestRefused
-from ..sentence import Sentence
-from ..values import Text, matches, one_of
 from .sheet import Time
 
 DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")

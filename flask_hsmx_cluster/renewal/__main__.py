@@ -11,9 +11,9 @@ import signal
 import sys
 from typing import TypedDict
 
-from .. import logs
+from ..core import logs
+from ..core.i18n.sentence import with_keys
 from ..errors import ClusterError, cause_of
-from ..sentence import with_keys
 from .certificate import CertificateJson
 from .probe import read_certificate
 

@@ -6,10 +6,10 @@ from typing import Literal, NotRequired, TypedDict
 
 from ..core.health.status import Section
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest
+from ..core.values import named
 from ..errors import FindingJson
-from ..sentence import Sentence
-from ..values import named
 from .certificate import CertificateJson, Severity, Validity
 from .steps import Kind
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypedDict
 
-from ..values import between, matches, max_length, printable, read, write
+from ..core.values import between, matches, max_length, printable, read, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]

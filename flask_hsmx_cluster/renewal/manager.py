@@ -14,21 +14,21 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..agent.workers import BARE, parse_message
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
 from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s, machine_boot_id, wall_time
+from ..core.linux.interpreter import module_command
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.rpc.worker_process import BARE, parse_message
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s, machine_boot_id, wall_time
-from ..linux.interpreter import module_command
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
 from ..settings.preflight import MIN_PROTOCOL
 from ..version import PROTOCOL, __version__
 from . import api, peer_api, steps

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated, Self, TypedDict
 
+from ..core.i18n.sentence import restored, with_keys
 from ..core.rpc.request import PeerRequest
-from ..sentence import restored, with_keys
-from ..values import Json
+from ..core.values import Json
 from .steps import GatewayReport, Renewal
 
 LatestRenewal = Annotated[Renewal, Renewal.from_dict] | None

@@ -12,9 +12,9 @@ import ssl
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID, NameOID
 
+from ..core.i18n.sentence import Sentence, printable_only
+from ..core.rpc.http_tls import handshake_failure
 from ..errors import ClusterError, cause_of
-from ..http_tls import handshake_failure
-from ..sentence import Sentence, printable_only
 from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
 
 #: Timeout of each socket operation.

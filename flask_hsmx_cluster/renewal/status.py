@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from ..core.linux.clock import boot_time_s
 from ..errors import Finding
-from ..linux.clock import boot_time_s
 from .api import BaselineStatus, CertificateStatus, GatewayStatus, RenewalStatus
 from .certificate import Certificate
 from .steps import Baseline, GatewayReport, Progress, Renewal

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal, get_args
 
+from ..core.i18n.sentence import Sentence
+from ..core.values import REQUIRED, Text, between, matches, printable, read
 from ..errors import Finding
-from ..sentence import Sentence
-from ..values import REQUIRED, Text, between, matches, printable, read
 from .certificate import Certificate, Names, Timestamp
 
 Kind = Literal["certificate", "firmware", "extension"]

@@ -5,10 +5,10 @@ from __future__ import annotations
 from sqlalchemy import delete
 
 from .. import models
-from ..agent.store.records import from_rows, to_rows
-from ..agent.store.sqlite import StoreFile, damaged
-from ..sentence import Sentence
-from ..values import write
+from ..core.i18n.sentence import Sentence
+from ..core.store.records import from_rows, to_rows
+from ..core.store.sqlite import StoreFile, damaged
+from ..core.values import write
 from .steps import Renewal
 
 

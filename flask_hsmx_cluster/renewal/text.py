@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Literal, get_args
 
 from ..core.health.text import SIGNS, Kind, describe_role
-from ..translate import format_time, ngettext
-from ..translate import gettext as _
+from ..core.i18n.translate import format_time, ngettext
+from ..core.i18n.translate import gettext as _
 from .api import CertificateStatus, GatewayStatus, RenewalStatus, StepStatus
 from .steps import Kind as RenewalKind
 

@@ -8,14 +8,14 @@ from flask import Blueprint, redirect, render_template, request, url_for
 
 from ..core.health.status import Status
 from ..core.health.text import describe_failover
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus
+from ..core.web import forms, handover
+from ..core.web.access import needs
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
+from ..core.web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from ..core.web.status_parts import add_status_context
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..web import forms, handover
-from ..web.access import needs
-from ..web.navigation import MenuEntry, MenuSection, add_menu_entry
-from ..web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from . import text
 from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
 

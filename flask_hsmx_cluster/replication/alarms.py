@@ -7,20 +7,21 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.store.store import NodeStore
 from ..errors import FindingJson, RequestRefused
-from ..linux.clock import boot_time_s
-from ..readiness import Proof
-from ..sentence import Sentence, joined
-from . import disk_space, preflight
 from .api import CheckResult, DatabaseReport, SubscriptionStatus
+from .checks.stream_health import StreamHealth
 from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
+from .postgres import disk_space
+from .prepare import preflight
 from .process import ReplicatorProcess
-from .scope import Scope
-from .stream_health import StreamHealth
+from .scope.scope import Scope
 from .worker_api import GetReport, StartChecks
 
 #: Timeout of the replicator's checks, which also query the peer's database, s.

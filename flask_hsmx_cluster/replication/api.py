@@ -7,10 +7,10 @@ from typing import Literal, NotRequired, TypedDict
 from ..core.health.snapshot import CommitStatus
 from ..core.health.status import Section
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest, WebRequest
+from ..core.values import keeps_unknown_keys, named
 from ..errors import FindingJson
-from ..sentence import Sentence
-from ..values import keeps_unknown_keys, named
 
 DATA_TOPIC = Topic(
     "data",

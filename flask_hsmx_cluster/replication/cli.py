@@ -22,11 +22,11 @@ from ..core.node.api import GetStatus
 from ..core.web.state import state
 from ..errors import Finding
 from . import api, text
-from .coverage import Coverage
-from .host_app import host_database
+from .scope.coverage import Coverage
+from .scope.host_app import host_database
 
 if TYPE_CHECKING:
-    from .prepare import Preparation, Removal
+    from .prepare.prepare import Preparation, Removal
 
 
 @group("database", Section.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")

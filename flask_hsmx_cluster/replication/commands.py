@@ -12,15 +12,16 @@ from psycopg.conninfo import make_conninfo
 from sqlalchemy.engine import make_url
 
 from ..errors import ConfigError, Finding, RequestRefused
-from . import requirements, schema
-from .access import parse_addresses
 from .config import Credentials
-from .connections import Connection, connect
-from .prepare import Preparation, Removal
-from .prepare import prepare as prepare_server
-from .prepare import unprepare as unprepare_server
+from .postgres.connections import Connection, connect
+from .prepare import requirements
+from .prepare.access import parse_addresses
+from .prepare.prepare import Preparation, Removal
+from .prepare.prepare import prepare as prepare_server
+from .prepare.prepare import unprepare as unprepare_server
 from .replicator import Replicator
-from .scope import Scope
+from .scope.scope import Scope
+from .storage import schema
 from .worker_api import LeaveCluster
 
 #: Debian's socket directory and superuser account.
@@ -35,7 +36,7 @@ def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials
     :param url: the host's database, as an SQLAlchemy URL.
     :param listen: own addresses on the links.
     :param credentials: file for the agent's password.
-    :raises ClusterError: see :func:`flask_hsmx_cluster.replication.prepare.prepare`.
+    :raises ClusterError: see :func:`flask_hsmx_cluster.replication.prepare.prepare.prepare`.
     """
     stored = Credentials.load(credentials)
     with closing(_connect_as_superuser(dsn, url)) as connection:

@@ -7,11 +7,11 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
+from ..core.values import read, write
 from ..errors import ConfigError, cause_of
-from ..linux import file_io
-from ..sentence import Sentence
-from ..values import read, write
-from .scope import Scope
+from .scope.scope import Scope
 from .worker_api import ReplicatorConfigJson
 
 #: Largest file of credentials, bytes.

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from ..decision.events import Severity
-from ..sentence import Sentence, joined
+from ..core.decision.events import Severity
+from ..core.i18n.sentence import Sentence, joined
 from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableComparison
-from .verdict import overall_verdict
+from .checks.verdict import overall_verdict
 
 #: Tables that an event names.
 MAX_TABLES_NAMED = 20

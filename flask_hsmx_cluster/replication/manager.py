@@ -10,34 +10,35 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import WorkerManager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
+from ..core.agent_config import AgentConfig
+from ..core.health.proofs import Proof
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.logs import Trouble
+from ..core.node.cluster import Cluster
+from ..core.node.manager import WorkerManager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s
-from ..logs import Trouble
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC
-from ..readiness import Proof
-from ..sentence import Sentence, joined
-from ..settings.model import Settings
-from . import api, peer_api, preflight, worker_api
+from . import api, peer_api, worker_api
 from .alarms import ReplicationAlarms
 from .api import CheckResult, DatabaseReport, DataStatus, ExpandedScope
-from .condition import CENSUS_FILE, ROWS_LOST, Condition
 from .config import Credentials
+from .failover.condition import CENSUS_FILE, ROWS_LOST, Condition
 from .pair_scope import PairScope
 from .peer_api import PeerDatabaseInfo, PeerForkPoint
-from .preflight import SurveyedDatabase
+from .prepare import preflight
+from .prepare.preflight import SurveyedDatabase
 from .process import ReplicatorProcess
-from .scope import Scope
-from .table_schema import Layout
+from .scope.scope import Scope
+from .scope.table_schema import Layout
 from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
 #: A link must have worked this long before the data goes back to it, s.

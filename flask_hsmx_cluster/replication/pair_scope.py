@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from ..alarms import Alarm
-from ..sentence import Sentence
-from .preflight import listed
-from .scope import Scope
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence
+from .prepare.preflight import listed
+from .scope.scope import Scope
 
 
 class PairScope:

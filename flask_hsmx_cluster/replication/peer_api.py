@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.i18n.sentence import printable_only
 from ..core.rpc.request import PeerRequest
-from ..sentence import printable_only
-from ..values import Integer, PortNumber, matches, max_length, printable, read
-from .scope import MAX_TABLES
+from ..core.values import Integer, PortNumber, matches, max_length, printable, read
+from .scope.scope import MAX_TABLES
 
 #: Further alarms are neither sent nor read.
 MAX_SENT_ALARMS = 8

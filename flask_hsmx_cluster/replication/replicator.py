@@ -8,50 +8,48 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.rpc import worker_api as failover_api
 from ..core.rpc.dispatch import handles
+from ..core.values import write
 from ..errors import Finding, RequestRefused
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..values import write
-from . import (
-    access,
-    checks,
-    commit_mode,
-    follow,
-    identity,
-    owner_rights,
-    promotion,
-    schema,
-    subscriptions,
-    table_checks,
-    timelines,
-    worker_api,
-    write_fence,
-)
+from . import worker_api
 from .api import Comparison, DatabaseReport, FollowStatus
-from .audit import ServerAudit
-from .checks import CheckTask
-from .commit_control import CommitControl
-from .commit_mode import FlushControl, FollowerMonitor
-from .condition import FINDINGS
+from .checks import checks
+from .checks.audit import ServerAudit
+from .checks.checks import CheckTask
+from .checks.stream_monitor import StreamMonitor
+from .checks.verify_task import ComparisonTask
 from .config import PeerDatabase, ReplicatorConfig, config_from
-from .connections import FAST_KEEPALIVES, Connection, DatabaseFailure, connect, failures, fetch_one, is_conflict
-from .continuity import Continuity
-from .follow import FollowTask, PeerToFollow
-from .migration.database import Migrator
-from .names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
-from .prepare import bring_up_to_date, move_certificate
-from .quarantine import archived_copies
-from .quarantine import store as quarantine_store
-from .quarantine.applying import ReapplyRunner
+from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
+from .failover.commit_control import CommitControl
+from .failover.commit_mode import FlushControl, FollowerMonitor
+from .failover.condition import FINDINGS
+from .failover.continuity import Continuity
+from .failover.sequences import Sequences
+from .failover.subscriptions import ApplyStalls, LauncherWatchdog
+from .migration.migrator import Migrator
+from .postgres import identity, owner_rights
+from .postgres.connections import (
+    FAST_KEEPALIVES,
+    Connection,
+    DatabaseFailure,
+    connect,
+    failures,
+    fetch_one,
+    is_conflict,
+)
+from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
+from .prepare import access, table_checks
+from .prepare.prepare import bring_up_to_date, move_certificate
+from .prepare.requirements import check_listening
+from .quarantine.reapply_runner import ReapplyRunner
 from .quarantine.view import QuarantineView
-from .requirements import check_listening
-from .scope import Scope, mirror_trigger_sql
-from .sequences import Sequences
-from .stream_monitor import StreamMonitor
-from .subscriptions import ApplyStalls, LauncherWatchdog
-from .verify_task import ComparisonTask
+from .resync import follow
+from .resync.follow import FollowTask, PeerToFollow
+from .scope.scope import Scope, mirror_trigger_sql
+from .storage import archived_copies, quarantine_store, schema
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
 DEMOTE_TIMEOUT_S = 0.0

@@ -11,7 +11,7 @@ import re
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
-from ..sentence import Sentence
+from ..core.i18n.sentence import Sentence
 
 #: Words before a table's name that only say that it is about the machine.
 _QUALIFIER = re.compile("^(system|gateway|hsmx)_?", re.IGNORECASE)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..readiness import Proof
-from ..sentence import Sentence
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
 from .api import AuditObservation, CommitObservation
 from .manager import ReplicationManager
 

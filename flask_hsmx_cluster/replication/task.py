@@ -10,9 +10,9 @@ from contextvars import copy_context
 from copy import copy
 from typing import Generic, TypedDict, TypeVar
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import wall_time
 from ..errors import ClusterError, cause_of
-from ..linux.clock import wall_time
-from ..sentence import Sentence
 
 log = logging.getLogger(__name__)
 #: An earlier estimate of the remaining time would be unreliable, s.

@@ -9,9 +9,9 @@ from ..core.health.snapshot import FollowerStatus, StaleDataStatus
 from ..core.health.status import Status
 from ..core.health.text import SIGNS, Kind
 from ..core.i18n.formats import format_duration, format_size
-from ..sentence import Sentence
-from ..translate import format_time, number
-from ..translate import gettext as _
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import format_time, number
+from ..core.i18n.translate import gettext as _
 from .api import STATUS, DataStatus, FollowStatus
 
 #: After a takeover, a read-only database is reported only after this time, s.

@@ -5,16 +5,16 @@ from __future__ import annotations
 from flask import Blueprint, Response, jsonify
 
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence
 from ..core.node.api import GetStatus
+from ..core.web.access import needs
+from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, json_error, page, send
 from ..core.web.status_parts import add_status_context, add_status_parts
 from ..errors import ClusterError
-from ..sentence import Sentence
-from ..web.access import needs
-from ..web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, json_error, page, send
 from . import text
 from .api import STATUS
-from .host_app import host_database
+from .scope.host_app import host_database
 
 
 def register(blueprint: Blueprint) -> None:

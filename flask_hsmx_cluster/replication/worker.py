@@ -8,14 +8,14 @@ import threading
 import time
 from typing import Any
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import Reply, Request
+from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, sockets_to_agent
 from ..core.rpc.worker_api import CommitEvent, Demote, FollowerReport, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..worker import AgentSocket, Answer, WorkerDispatcher, sockets_to_agent
-from .connections import failures
-from .inspection import DatabaseInspector
+from .postgres.connections import failures
+from .prepare.inspection import DatabaseInspector
 from .replicator import Replicator
 from .task import explain_error
 from .worker_api import LeaveCluster, SetConfig

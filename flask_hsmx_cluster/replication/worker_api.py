@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 from ..core.rpc.request import Arguments, WorkerRequest
 from ..errors import FindingJson
 from .api import Comparison, ComparisonMode, DatabaseReport, ExpandedScope, FollowStatus, SubscriptionStatus
-from .table_schema import LayoutJson
+from .scope.table_schema import LayoutJson
 
 # -- without a configuration ----------------------------------------------------------------------------------
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from ..core.heartbeat.worker_clients import ServicesClient
 from ..core.node.agent import Agent
-from ..heartbeat.worker_clients import ServicesClient
 from .conntrack_monitor import ConntrackMonitor
 from .manager import ServicesManager
 from .process import ServicesProcess

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from ..alarms import AlarmJson
+from ..core.health.alarms import AlarmJson
 from ..core.health.status import Section
 from ..core.health.topics import Topic
-from ..sentence import Sentence
+from ..core.i18n.sentence import Sentence
 
 
 class ServiceStatus(TypedDict):

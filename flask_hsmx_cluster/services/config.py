@@ -13,8 +13,8 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Annotated, TypeVar
 
+from ..core.values import REQUIRED, Json, JsonConfig
 from ..errors import ConfigError
-from ..values import REQUIRED, Json, JsonConfig
 
 #: When a hook is called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")

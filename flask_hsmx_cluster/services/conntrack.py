@@ -19,12 +19,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.logs import Trouble
+from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
-from ..linux import nftables
-from ..logs import Trouble
-from ..sentence import Sentence
-from ..values import Address, read
 from .api import ConntrackCommit
 from .conntrackd_config import (
     HOLD_TIMEOUT_S,

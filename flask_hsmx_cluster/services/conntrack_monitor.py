@@ -7,23 +7,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
-from ..readiness import Proof
-from ..sentence import Sentence, joined
 from .api import ConntrackStatus
 from .conntrackd_config import UDP_PORT
-from .participant_config import DIRECT_LINKS, Planner
 from .peer_api import ConntrackHealth, ExchangeConntrackHealth
+from .planner import DIRECT_LINKS, Planner
 
 POLL_INTERVAL_S = 5.0
 #: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.

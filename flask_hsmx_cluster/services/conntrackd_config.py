@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
-from ..sentence import Sentence
-from ..values import Address
+from ..core.i18n.sentence import Sentence
+from ..core.linux.nftables import ToolFailed, checked_address, checked_port, matching
+from ..core.values import Address
 from .worker_api import ConntrackSetup
 
 #: UDP port of conntrackd, its own default.

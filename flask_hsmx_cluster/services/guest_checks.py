@@ -18,11 +18,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..core.health.proofs import MAX_AGE_S, Proof
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
 from ..errors import cause_of
-from ..linux.clock import boot_time_s
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence, joined
-from ..values import read
 from .api import GuestCheckStatus, ProbeResult
 from .interface import Participant, proof_to_json
 from .subprocesses import CommandFailed, Program

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 
-from ..alarms import Alarm
+from ..core.decision.model import Cause, CauseKind
+from ..core.health.alarms import Alarm
 from ..core.health.status import HealthStatus
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.peer import PeerRPC
 from ..core.rpc.dispatch import handles
-from ..decision.model import Cause, CauseKind
 from ..errors import ClusterError
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
 from .api import GuestCheckStatus, ProbeResult
 from .config import GuestCheck, ServicesConfig
 from .peer_api import GetGuestChecks, PeerGuestCheck, PeerGuestChecks

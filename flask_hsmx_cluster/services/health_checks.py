@@ -8,12 +8,12 @@ import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import MAX_AGE_S, Proof
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence
-from ..values import read
 from .api import CheckStatus
 from .config import Check
 from .hooks import AppNotLoaded, Runner

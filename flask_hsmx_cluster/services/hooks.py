@@ -14,14 +14,14 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TypedDict
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence, joined, printable_only, restored
+from ..core.linux.clock import boot_time_s
+from ..core.logs import Trouble
+from ..core.redaction import redacted_output
+from ..core.values import read
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..logs import Trouble
-from ..readiness import Proof
-from ..sentence import Sentence, joined, printable_only, restored
-from ..settings.redaction import redacted_output
-from ..values import read
 from . import startable
 from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook

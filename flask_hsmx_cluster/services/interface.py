@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from ..readiness import Proof
+from ..core.health.proofs import Proof
 from .worker_api import ParticipantReport, ProofJson
 
 

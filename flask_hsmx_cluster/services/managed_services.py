@@ -6,12 +6,12 @@ import logging
 import threading
 from collections.abc import Iterable, Mapping, Sequence
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import MAX_AGE_S, Proof
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence, joined
-from ..values import read
 from . import startable
 from .api import ServiceStatus
 from .config import Argv, Service

@@ -7,29 +7,29 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.decision.model import Cause, CauseKind
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
 from ..core.health.status import Status, provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.request import Reply, WorkerRequest
-from ..decision.model import Cause, CauseKind
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
+from ..core.values import write
 from ..errors import ClusterError
-from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
-from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
-from ..readiness import Proof
-from ..sentence import Sentence
-from ..settings.model import Settings
-from ..values import write
 from . import api, worker_api
 from .config import declared_services
 from .guest_monitor import GuestMonitor
 from .interface import Stage
-from .participant_config import ParticipantPlan, Planner, watchdog_timeout_s
+from .planner import ParticipantPlan, Planner, watchdog_timeout_s
 from .process import ServicesProcess
 from .worker_api import Configure, GetReport, ParticipantKey, Report, WorkerReport, WorkerSetup
 

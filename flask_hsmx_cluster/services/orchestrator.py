@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
 from .interface import Participant, Stage
 from .worker_api import WorkerReport
 

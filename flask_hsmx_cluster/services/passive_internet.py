@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
 
+from ..core.linux import nftables
+from ..core.linux.nftables import checked_address, checked_port, run
+from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
-from ..linux import nftables
-from ..linux.nftables import checked_address, checked_port, run
-from ..values import Address, read
 from .interface import Participant
 from .worker_api import PASSIVE_INTERNET, PassiveInternetReport, PassiveInternetSetup
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..agent.workers import RESTARTS, WorkerProcess
-from ..sentence import Sentence
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.worker_process import RESTARTS, WorkerProcess
 
 
 class ServicesProcess(WorkerProcess):

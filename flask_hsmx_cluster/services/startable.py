@@ -8,8 +8,8 @@ import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 
+from ..core.i18n.sentence import Sentence, printable_only
 from ..errors import cause_of
-from ..sentence import Sentence, printable_only
 
 SYSTEMCTL = "/usr/bin/systemctl"
 #: How often the passive gateway checks this, s: while all is well, and after a failure.

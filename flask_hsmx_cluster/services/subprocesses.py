@@ -14,11 +14,11 @@ from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.redaction import redacted_output
 from ..errors import ClusterError, cause_of
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined, printable_only
-from ..settings.redaction import redacted_output
 
 #: The environment variable that holds the mark: a program's owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"

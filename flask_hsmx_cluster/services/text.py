@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from ..core.health.status import AlarmStatus, Status
 from ..core.health.text import SIGNS, Kind, Row
 from ..core.i18n.formats import format_duration, format_milliseconds
-from ..translate import gettext as _
-from ..translate import number
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import number
 from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
 
 

@@ -15,11 +15,11 @@ import threading
 import time
 from collections.abc import Iterable
 
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from ..core.rpc.worker_api import SetStage, StageReachedEvent, StepFailedEvent
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from .interface import Participant, Stage, Transition
 from .orchestrator import Orchestrator
 from .worker_api import Configure, GetReport, WorkerReport

@@ -9,9 +9,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Generic, TypedDict, TypeVar
 
-from ..alarms import AlarmJson
+from ..core.health.alarms import AlarmJson
 from ..core.rpc.request import WorkerRequest
-from ..values import OMIT_DEFAULT
+from ..core.values import OMIT_DEFAULT
 from .api import (
     CheckStatus,
     ConntrackStatus,

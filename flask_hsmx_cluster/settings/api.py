@@ -8,13 +8,13 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 from ..core.health.ports import PortJson
 from ..core.health.status import TrialRevision, UnconfirmedRevision
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import Arguments, ControlRequest, PeerRequest
 from ..core.rpc.schema import Description
 from ..core.settings.json_form import SettingsArgument, SettingsJson
+from ..core.settings.model import CONFIRM_WITHIN_S
+from ..core.values import between, named
 from ..errors import FindingJson
-from ..sentence import Sentence
-from ..values import between, named
-from .model import CONFIRM_WITHIN_S
 from .peer_ports import read_peer_ports
 
 RevisionNumber = Annotated[int, between(0, 2**53)]

@@ -24,8 +24,9 @@ from ..core.cli.base import (
 from ..core.cli.options import int_range
 from ..core.rpc.request import arguments_of
 from ..core.settings.json_form import AdvancedJson, LinkJson, SettingsJson
+from ..core.settings.model import LinkKind
+from ..core.values import read
 from ..errors import ChecksFailed, Finding
-from ..values import read
 from . import api, differences, fields, parsing
 from .cli_options import confirm_option, dry_run_option
 from .cli_saving import (
@@ -37,7 +38,6 @@ from .cli_saving import (
     print_unconfirmed,
     save_flags,
 )
-from .model import LinkKind
 
 
 class _CommandGroup(Command, AppGroup):

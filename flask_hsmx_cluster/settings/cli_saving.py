@@ -11,10 +11,11 @@ from ..core.cli.base import Output, echo, print_finding, send
 from ..core.health.status import Section, UnconfirmedRevision
 from ..core.health.text import describe_unprobed
 from ..core.node.api import GetStatus, ListPorts
+from ..core.settings import model
 from ..core.settings.json_form import SettingsJson
+from ..core.values import Json
 from ..errors import ChecksFailed, RequestRefused
-from ..values import Json
-from . import api, model, rules
+from . import api, rules
 from .client import require_formed
 from .fields import NamedEntries, Row
 from .warnings import virtual_mac_warnings

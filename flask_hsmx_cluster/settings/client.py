@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest, Reply
 from ..core.settings.json_form import SettingsJson
 from ..errors import RequestRefused
-from ..sentence import Sentence
 from .api import CurrentRevision, CurrentSettings
 
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ..core.settings.json_form import ConnectionJson, SettingsJson, TargetJson
+from ..core.settings.model import Settings
 from ..core.settings.notify import Target, masked_address
 from .api import CurrentSettings
-from .model import Settings
 
 #: The keys that identify the account of a password.
 _CONNECTION_ACCOUNT = ("name", "port", "user")

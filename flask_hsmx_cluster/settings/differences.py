@@ -7,6 +7,9 @@ from ipaddress import ip_interface
 from typing import NamedTuple
 
 from ..core.health.ports import PortJson
+from ..core.i18n.sentence import Sentence, joined
+from ..core.settings.addressing import address_fault
+from ..core.settings.interfaces import MAX_ADDRESSES
 from ..core.settings.json_form import (
     ConnectionJson,
     LinkEndJson,
@@ -15,13 +18,10 @@ from ..core.settings.json_form import (
     TargetJson,
     VirtualIPJson,
 )
+from ..core.settings.model import STALE_WAIT_S
 from ..core.settings.notify import masked_address
 from ..errors import RequestRefused
-from ..interfaces.config import MAX_ADDRESSES
-from ..sentence import Sentence, joined
-from .addressing import address_fault
 from .api import ConflictingRevision, CurrentSettings, DifferenceList
-from .model import STALE_WAIT_S
 from .ports import PortsByNode, own_addresses
 
 #: In place of a line that one of two settings lacks.

@@ -1,6 +1,6 @@
 """Turns typed fields and options into settings, for the pages and the command line.
 
-:mod:`.parsing` reads the text, and :mod:`.addressing` decides which addresses are valid.
+:mod:`.parsing` reads the text, and :mod:`..core.settings.addressing` decides which addresses are valid.
 Every :class:`ValueError` has a message for the user.
 """
 
@@ -10,6 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from ..core.i18n.translate import gettext as _
+from ..core.settings.addressing import address_fault
 from ..core.settings.json_form import (
     ConnectionJson,
     LinkEndJson,
@@ -17,12 +19,10 @@ from ..core.settings.json_form import (
     TargetJson,
     VirtualIPJson,
 )
+from ..core.settings.model import MAX_REFERENCES
+from ..core.values import Address, AnyNetwork, Interface
 from ..errors import ChecksFailed, Finding, RequestRefused
-from ..translate import gettext as _
-from ..values import Address, AnyNetwork, Interface
 from . import parsing
-from .addressing import address_fault
-from .model import MAX_REFERENCES
 
 #: Longest address of the peer, characters.
 MAX_PEER_ADDRESS_LENGTH = 64

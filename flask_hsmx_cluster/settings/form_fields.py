@@ -9,9 +9,9 @@ from wtforms.validators import StopValidation, ValidationError
 from wtforms.widgets import TextInput
 
 from ..core.health.ports import PortJson
-from ..translate import gettext as _
-from ..web.form_fields import ChoiceField, Ports
-from . import model as settings
+from ..core.i18n.translate import gettext as _
+from ..core.settings import model as settings
+from ..core.web.form_fields import ChoiceField, Ports
 from . import parsing
 
 

@@ -9,6 +9,10 @@ from typing import Any
 from wtforms import BooleanField, Field, FieldList, Form, FormField, HiddenField, StringField, TextAreaField
 from wtforms.validators import Optional
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.settings import interfaces as interfaces_config
+from ..core.settings import model as settings
 from ..core.settings.json_form import (
     AdvancedJson,
     LinkEndJson,
@@ -17,14 +21,10 @@ from ..core.settings.json_form import (
     SettingsJson,
     VirtualIPJson,
 )
-from ..interfaces import config as interfaces_config
-from ..interfaces import edit as interfaces_edit
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..web.form_fields import ChoiceField, Ports, clean, parsed_by, trimmed
-from ..web.forms import ClusterForm
+from ..core.web.form_fields import ChoiceField, Ports, clean, parsed_by, trimmed
+from ..core.web.forms import ClusterForm
 from . import fields, parsing
-from . import model as settings
+from . import interface_edit as interfaces_edit
 from .form_fields import PortField, check_stale_wait, number
 
 LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from ..core.i18n.translate import gettext as _
+from ..core.settings import interfaces
 from ..core.settings.json_form import (
     InterfaceJson,
 )
+from ..core.web.form_fields import Ports
+from ..core.web.page import send
 from ..errors import ClusterError
-from ..interfaces import config, edit
-from ..translate import gettext as _
-from ..web.form_fields import Ports
-from ..web.page import send
+from . import interface_edit
 from .api import ListPeerPorts
 from .client import FormedSettings
 from .forms import SettingsForm
@@ -20,21 +21,21 @@ def form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
     return {
         "interfaces": [
             {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
-            for row in _all_rows(current, ports)[: config.MAX_INTERFACES]
+            for row in _all_rows(current, ports)[: interfaces.MAX_INTERFACES]
         ]
     }
 
 
-def _all_rows(current: FormedSettings, ports: Ports) -> list[edit.Row]:
+def _all_rows(current: FormedSettings, ports: Ports) -> list[interface_edit.Row]:
     """Return all rows. If there are too many for the page, the configured ones come first: they always fit."""
-    rows = edit.rows(current["settings"], current["node_id"], ports)
-    return rows if len(rows) <= config.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
+    rows = interface_edit.rows(current["settings"], current["node_id"], ports)
+    return rows if len(rows) <= interfaces.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
 
 
 def read_entries(form: SettingsForm, current: FormedSettings, ports: Ports) -> list[InterfaceJson]:
     """Return the section's part of the settings from a valid form."""
     rows = [row.form.row() for row in form.interfaces]
-    return edit.entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
+    return interface_edit.entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
 
 
 def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
@@ -44,7 +45,7 @@ def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, s
     except ClusterError as error:
         return [("warn", f"{_(error.message)} {_(error.remedy)}")]
     names = [row.form.port.data for row in form.interfaces]
-    fetched = edit.fetched(current["settings"], form.peer_id, names, peer_ports)
+    fetched = interface_edit.fetched(current["settings"], form.peer_id, names, peer_ports)
     filled = []
     notes = []
     for row in form.interfaces:
@@ -82,13 +83,13 @@ def template_context(current: FormedSettings, ports: Ports, *, compare: bool = F
     settings = current["settings"]
     node_id = current["node_id"]
     section: dict[str, object] = {
-        "leased": edit.leased_ports(ports),
-        "crowded": edit.crowded_ports(ports),
-        "cables": edit.cables(settings, node_id),
-        "left_out": len(_all_rows(current, ports)[config.MAX_INTERFACES :]),
+        "leased": interface_edit.leased_ports(ports),
+        "crowded": interface_edit.crowded_ports(ports),
+        "cables": interface_edit.cables(settings, node_id),
+        "left_out": len(_all_rows(current, ports)[interfaces.MAX_INTERFACES :]),
     }
     if compare:
-        peer_ports, error = edit.ask_peer_ports(send)
-        section["read_back"] = edit.read_back(settings, node_id, ports, peer_ports)
+        peer_ports, error = interface_edit.ask_peer_ports(send)
+        section["read_back"] = interface_edit.read_back(settings, node_id, ports, peer_ports)
         section["unanswered"] = error
     return {"section": section}

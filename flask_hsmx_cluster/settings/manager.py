@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
 from ..core.node.membership import RETRIED
+from ..core.node.peer import PeerRPC, UnreadableReply
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
+from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
+from ..core.settings.revisions import Revision, conflict_is_mine
+from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
-from ..linux.clock import boot_time_s
-from ..notify import rules as notify_rules
-from ..peer.rpc import PeerRPC, UnreadableReply
-from ..readiness import Proof
-from ..sentence import Sentence, joined
 from . import api, differences
 from .credentials import without_passwords
-from .model import Settings, can_lock_out, from_dict, to_dict
-from .revisions import Revision, conflict_is_mine
+from .sections import notify as notify_rules
 from .sync import SettingsSync, complete_settings
 from .trial import Trials
 

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from fractions import Fraction
 from ipaddress import IPv4Address, ip_address, ip_interface
 
-from ..networks.config import MAX_ALIASES
-from ..translate import gettext as _
-from ..values import Address, Interface
+from ..core.i18n.translate import gettext as _
+from ..core.settings.networks import MAX_ALIASES
+from ..core.values import Address, Interface
 
 #: Longest address or range, including prefix and port, characters.
 MAX_ADDRESS_LENGTH = 120

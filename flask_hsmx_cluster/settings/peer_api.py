@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
-from .. import user
+from ..core.rpc import user
 from ..core.rpc.request import PeerRequest
 from ..core.settings.json_form import OfferJson, RevisionJson, read_object
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..core.health.ports import PortJson
-from ..values import Text, between, max_length, read
+from ..core.values import Text, between, max_length, read
 
 #: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
 #: address with every shared one.

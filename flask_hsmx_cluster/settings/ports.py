@@ -7,7 +7,7 @@ from contextlib import suppress
 from ipaddress import ip_interface
 
 from ..core.health.ports import PortJson
-from ..values import Interface
+from ..core.values import Interface
 
 #: The ports of each gateway whose ports are known, by node id.
 PortsByNode = Mapping[str, Sequence[PortJson]]

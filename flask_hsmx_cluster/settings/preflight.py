@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Annotated
 
 from ..core.health.ports import PortJson
+from ..core.i18n.sentence import Sentence
+from ..core.values import Json, PortNumber, Text, between, matches, read, write
 from ..errors import Finding
-from ..sentence import Sentence
-from ..values import Json, PortNumber, Text, between, matches, read, write
 from .api import PreflightReport
 from .peer_ports import read_peer_ports
 

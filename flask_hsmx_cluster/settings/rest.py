@@ -6,10 +6,11 @@ from collections.abc import Collection, Mapping
 from functools import partial
 
 from ..core.node.api import GetStatus, ListPorts
+from ..core.settings import model
 from ..core.web import rest
+from ..core.web.page import send
 from ..errors import ClusterError
-from ..web.page import send
-from . import differences, model, rest_input
+from . import differences, rest_input
 from .api import GetSettings, ResolveConflict, RestoreRevision, RevertSettings, SaveSettings
 
 

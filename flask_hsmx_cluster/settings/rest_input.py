@@ -16,10 +16,10 @@ from ipaddress import ip_address, ip_interface, ip_network
 from itertools import islice
 from typing import Any, get_args, get_origin, get_type_hints
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding
-from ..networks.config import MAX_ALIASES
-from ..sentence import Sentence
-from ..translate import gettext as _
 from . import fields, parsing
 
 #: Paths of addresses (``*``: each entry), with the strict parser and the lenient one.

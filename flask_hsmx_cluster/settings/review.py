@@ -24,18 +24,18 @@ from flask import abort, make_response, request, url_for
 
 from ..core.health.status import Status, TrialRevision, UnconfirmedRevision
 from ..core.health.text import describe_unprobed
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings.json_form import (
     SettingsJson,
 )
+from ..core.settings.model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
+from ..core.web.forms import ActionForm
+from ..core.web.page import page, ports, send, show_message
 from ..errors import ClusterError
-from ..translate import gettext as _
-from ..web.forms import ActionForm
-from ..web.page import page, ports, send, show_message
 from . import differences
 from .api import DifferenceList, SaveResult, SaveSettings
 from .client import FormedSettings
-from .model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
 from .warnings import virtual_mac_warnings
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]

@@ -8,15 +8,16 @@ from ipaddress import ip_interface
 from itertools import combinations
 
 from ..core.health.ports import PortJson
-from ..errors import Finding
-from ..interfaces import rules as interfaces_rules
-from ..networks import rules as networks_rules
-from ..notify import rules as notify_rules
-from ..pppoe import rules as pppoe_rules
-from ..sentence import Sentence
-from ..values import Address
-from .addressing import LINK_NAMES, PORT_NAME, UNKNOWN_GATEWAY_REMEDY, address_fault, address_finding, overlap
-from .model import (
+from ..core.i18n.sentence import Sentence
+from ..core.settings.addressing import (
+    LINK_NAMES,
+    PORT_NAME,
+    UNKNOWN_GATEWAY_REMEDY,
+    address_fault,
+    address_finding,
+    overlap,
+)
+from ..core.settings.model import (
     ANNOUNCE_REFRESH_S,
     BOOT_HOLD_S,
     HEARTBEAT_MS,
@@ -30,7 +31,13 @@ from .model import (
     LinkEnd,
     Settings,
 )
+from ..core.values import Address
+from ..errors import Finding
 from .ports import KnownPorts, PortsByNode, own_addresses
+from .sections import interfaces as interfaces_rules
+from .sections import networks as networks_rules
+from .sections import notify as notify_rules
+from .sections import pppoe as pppoe_rules
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
 _BOUNDS = {

@@ -9,30 +9,29 @@ from contextlib import suppress
 from dataclasses import replace
 from uuid import uuid4
 
-from .. import user
-from ..agent.cluster import Cluster
-from ..agent.config import AgentConfig
-from ..agent.store.revision_log import Origin
-from ..agent.store.store import NodeStore, PeerInfo
+from ..core.agent_config import AgentConfig
 from ..core.health.ports import PortJson
 from ..core.health.status import PeerStatus
+from ..core.heartbeat import topology
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.rpc import user
 from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute
+from ..core.settings import revisions
 from ..core.settings.json_form import OfferJson, SettingsJson
+from ..core.settings.model import Settings, from_dict, to_dict
+from ..core.settings.networks import Alias, Network
+from ..core.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
+from ..core.store.revision_log import Origin
+from ..core.store.store import NodeStore, PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
-from ..heartbeat import topology
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import boot_time_s, wall_time
-from ..networks.config import Alias, Network
-from ..networks.rules import entries
-from ..notify.rules import check_peer
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC, UnreadableReply, routes_between
-from ..preflight import address_conflicts, checks
-from ..sentence import Sentence
-from . import api, revisions, rules
+from . import address_conflicts, api, checks, rules
 from .credentials import with_stored_credentials
 from .differences import with_replaced_addresses
-from .model import Settings, from_dict, to_dict
 from .peer_api import (
     AbortRevision,
     Acknowledgement,
@@ -43,7 +42,8 @@ from .peer_api import (
     SyncState,
 )
 from .ports import PortsByNode, own_addresses
-from .revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
+from .sections.networks import entries
+from .sections.notify import check_peer
 
 log = logging.getLogger(__name__)
 #: A revision that the peer prepared but never applied may be overridden after this time, s.

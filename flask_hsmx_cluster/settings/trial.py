@@ -20,25 +20,26 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Annotated
 
-from .. import user
-from ..agent.cluster import Cluster
-from ..agent.manager import DORMANT_S, Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.revision_log import Origin
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
 from ..core.health.status import TrialRevision
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import Moment, boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc import user
 from ..core.rpc.dispatch import handles
+from ..core.settings import revisions
+from ..core.settings.model import CONFIRM_WITHIN_S, Settings, to_dict
+from ..core.settings.revisions import Revision, RevisionState
+from ..core.store.revision_log import Origin
+from ..core.store.store import NodeStore
+from ..core.values import between, read
 from ..errors import ClusterError, RequestRefused
-from ..heartbeat.interface import HeartbeatService
-from ..linux.clock import Moment, boot_time_s
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
-from ..values import between, read
-from . import api, differences, revisions
-from .model import CONFIRM_WITHIN_S, Settings, to_dict
+from . import api, differences
 from .peer_api import SyncTrial, TrialJson, TrialOutcome
-from .revisions import Revision, RevisionState
 from .sync import SettingsSync
 
 log = logging.getLogger(__name__)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from ..core.settings.json_form import (
     SettingsJson,
 )
+from ..core.settings.model import from_dict
 from ..errors import FindingJson
 from .api import RunPreflight
 from .client import Send
-from .model import from_dict
 
 
 def virtual_mac_warnings(present: SettingsJson, wanted: SettingsJson, send: Send) -> list[FindingJson]:

@@ -9,22 +9,22 @@ from wtforms import StringField
 from wtforms.validators import AnyOf
 
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
+from ..core.settings import model as settings
 from ..core.settings.json_form import (
     SettingsJson,
 )
+from ..core.web import forms
+from ..core.web import page as web_page
+from ..core.web.access import needs
+from ..core.web.form_fields import Ports
 from ..core.web.masks import add_mask
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
-from ..sentence import Sentence
-from ..translate import gettext as _
-from ..web import forms
-from ..web import page as web_page
-from ..web.access import needs
-from ..web.form_fields import Ports
-from ..web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..web.page import PageResponse, http_status, page, require_valid_form, send, show_message
 from . import api, differences, interface_section, review, rules
-from . import model as settings
 from .client import FormedSettings, if_formed, peer_id_of, require_formed
 from .credentials import without_tokens
 from .forms import RevisionForm, SettingsForm, form_data, match_ports

@@ -8,10 +8,10 @@ import stat
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ..agent.config import AgentConfig
+from ..core.agent_config import AgentConfig
+from ..core.linux import file_io
+from ..core.values import JsonConfig
 from ..errors import ConfigError, cause_of
-from ..linux import file_io
-from ..values import JsonConfig
 
 log = logging.getLogger(__name__)
 #: The configuration with which the agent last came up.

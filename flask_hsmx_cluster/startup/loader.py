@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 from typing import NoReturn
 
 from ..core.health.status import Status
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.values import JsonConfig
 from ..errors import ConfigError
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..values import JsonConfig
 from .config import AppConfig
 
 #: Environment variables that name inherited descriptors: of the agent's :class:`Launch`, and of a loader's report.

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Summary
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.manager import Manager
+from ..core.node.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
 from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 

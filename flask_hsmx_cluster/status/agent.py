@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from ..agent.manager import Manager
-from ..alarm_causes import AlarmContext, fold
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import AlarmStatus, Status
 from ..core.node.agent import Agent
+from ..core.node.manager import Manager
 from ..core.node.status import StatusReporter
 from ..pppoe import api as pppoe_api
 from ..services import api as services_api
+from .alarm_causes import AlarmContext, fold
 from .next_step import next_step
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TypedDict
 
 from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import WebRequest
-from ..sentence import Sentence
-from ..values import named
+from ..core.values import named
 
 
 class GuaranteeJson(TypedDict):

@@ -15,17 +15,15 @@ from ..core.cli.base import (
     wants_json,
 )
 from ..core.cli.options import int_range, yes_option
+from ..core.decision.bounds import Site
 from ..core.health.text import describe_failover
 from ..core.i18n.formats import format_duration
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.rpc.request import arguments_of
-from ..decision.bounds import Site
 from ..errors import ClusterError, RequestRefused
 from ..settings.api import GetSettings
 from ..settings.cli_options import Time
-from ..text import promise as guarantees
-from ..text import status as text
-from . import nagios
+from . import guarantees, nagios, text
 from .terminal import print_status
 
 

@@ -6,10 +6,10 @@ import sys
 from enum import IntEnum
 from typing import NoReturn
 
-from .. import alarms
 from ..core.cli.base import echo
+from ..core.health import alarms
 from ..core.health.status import Status
-from ..text import status as status_text
+from . import text as status_text
 
 
 class Level(IntEnum):

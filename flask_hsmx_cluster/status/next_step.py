@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..alarms import root_causes
+from ..core.health.alarms import root_causes
 from ..core.health.status import PeerStatus, Status
 from ..core.health.topics import topic_of
 from ..renewal import api as renewal_api

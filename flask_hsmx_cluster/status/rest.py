@@ -5,16 +5,16 @@ from __future__ import annotations
 import time
 from collections.abc import Collection
 
+from ..core.health.proofs import READY_TIMEOUT_S
 from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence, joined
+from ..core.linux.clock import boot_time_s
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
 from ..core.web import rest
+from ..core.web.handover import moves_with_role
+from ..core.web.page import send
 from ..errors import RequestRefused
-from ..linux.clock import boot_time_s
-from ..peer.rest import may_hand_over
-from ..readiness import READY_TIMEOUT_S
-from ..sentence import Sentence, joined
-from ..web.handover import moves_with_role
-from ..web.page import send
+from ..membership.rest import may_hand_over
 
 READY_POLL_INTERVAL_S = 0.25
 

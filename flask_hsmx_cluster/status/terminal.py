@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import click
 
-from .. import alarms
 from ..arbiter import text as arbiter_text
 from ..core.cli.table import Row, print_line, print_table
+from ..core.health import alarms
 from ..core.health.status import AlarmStatus, PathStatus, Status
 from ..core.health.text import Kind, describe_path_state, describe_role
 from ..core.i18n.formats import format_milliseconds
@@ -16,7 +16,7 @@ from ..files import text as files_text
 from ..notify import text as notify_text
 from ..replication import text as data_text
 from ..services import text as services_text
-from ..text import status as status_text
+from . import text as status_text
 from .next_step import next_step
 
 _ROLES: dict[str, Kind] = {"active": "ok", "passive": "ok", "unknown": "bad"}

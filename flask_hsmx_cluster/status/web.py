@@ -10,35 +10,26 @@ from typing import TypedDict
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
-from ..alarms import by_severity
+from ..core.decision.bounds import Site
+from ..core.health.alarms import by_severity
 from ..core.health.status import Status
 from ..core.health.text import active_gateway, describe_failover
 from ..core.health.topics import topic_of
 from ..core.i18n.formats import format_duration
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
+from ..core.web import forms, handover, live
+from ..core.web.access import needs
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
+from ..core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ..core.web.state import state
 from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, status_context
-from ..decision.bounds import Site
 from ..errors import AgentUnavailable, ClusterError
 from ..pppoe import api as pppoe_api
-from ..sentence import Sentence
 from ..settings.api import GetSettings
-from ..text import promise as guarantees
-from ..text import status as text
-from ..translate import gettext as _
-from ..web import forms, handover, live
-from ..web.access import needs
-from ..web.diagram import describe_diagram, draw_diagram
-from ..web.navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
-from ..web.page import (
-    PageResponse,
-    json_error,
-    may_administer,
-    page,
-    require_valid_form,
-    send,
-    show_message,
-)
+from . import guarantees, text
+from .diagram import describe_diagram, draw_diagram
 from .next_step import next_step
 
 #: How long a web worker answers "unchanged" without asking the agent again, s.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ..agent.config import AgentConfig
+from ..core.agent_config import AgentConfig
 from ..core.node.agent import Agent
 from ..services.config import declared_services
 from .manager import UplinkManager

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from ..alarms import Alarm
-from ..sentence import Sentence, joined
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, joined
 from .model import GuestPath, Step, Trace
 
 _CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")

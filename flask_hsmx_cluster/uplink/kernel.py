@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from ..linux.netlink import (
+from ..core.linux.netlink import (
     NDA_DST,
     NDA_LLADDR,
     NEIGHBOUR,

@@ -6,25 +6,25 @@ import math
 import threading
 from collections.abc import Callable, Iterator
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.store import NodeStore
-from ..alarms import Alarm, AlarmRegistry
+from ..core.decision.health import RECOVERY_PERIOD_S
+from ..core.decision.model import Cause, CauseKind
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import MAX_AGE_S, Proof
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.heartbeat.topology import shared_by_port
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.linux.injection import CannotInject
+from ..core.linux.virtual_mac import device_name
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
-from ..decision.health import RECOVERY_PERIOD_S
-from ..decision.model import Cause, CauseKind
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
 from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
-from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.topology import shared_by_port
-from ..linux.clock import boot_time_s
-from ..linux.injection import CannotInject
-from ..linux.virtual_mac import device_name
-from ..peer.rpc import PeerRPC
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence
-from ..settings.model import Settings
 from .findings import alarm_of, describe_failure, describe_success, describe_unproven
 from .model import GuestPath, Step, Trace, paths_of
 from .peer_api import MAX_FAILING, ExchangeUplinkReports, UplinkReport

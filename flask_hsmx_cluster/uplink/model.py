@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
 
-from ..heartbeat.topology import planned_addresses, watched_port_names
-from ..settings.model import Settings, router_of
-from ..values import Interface
+from ..core.heartbeat.topology import planned_addresses, watched_port_names
+from ..core.settings.model import Settings, router_of
+from ..core.values import Interface
 
 #: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.
 _IPV6_GUEST = 0x4853_4D58_0000_FFFE

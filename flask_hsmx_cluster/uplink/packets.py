@@ -11,10 +11,10 @@ from contextlib import suppress
 from enum import Enum, auto
 from typing import NamedTuple
 
-from ..linux.bpf import attach_filter
-from ..linux.clock import boot_time_s
-from ..linux.netlink import family_of
-from ..linux.ping import ip_packet
+from ..core.linux.bpf import attach_filter
+from ..core.linux.clock import boot_time_s
+from ..core.linux.netlink import family_of
+from ..core.linux.ping import ip_packet
 
 #: Size of a test packet, bytes: the least that IPv6 needs. A smaller MTU stops it.
 LARGE_SIZE = 1280

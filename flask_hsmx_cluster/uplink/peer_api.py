@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..core.rpc.request import PeerRequest
-from ..values import max_length
+from ..core.values import max_length
 from .watch import PathReport
 
 #: Maximum number of failing paths that are traced in one run.

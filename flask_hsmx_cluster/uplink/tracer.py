@@ -10,11 +10,11 @@ from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 from ipaddress import ip_address, ip_interface
 
-from ..linux.address_lease import ROUTE_METRIC
-from ..linux.injection import Injector
-from ..linux.netlink import KernelLink, KernelRoute, RequestSocket
-from ..linux.ports import forwards
-from ..linux.virtual_mac import device_name
+from ..core.linux.address_lease import ROUTE_METRIC
+from ..core.linux.injection import Injector
+from ..core.linux.netlink import KernelLink, KernelRoute, RequestSocket
+from ..core.linux.ports import forwards
+from ..core.linux.virtual_mac import device_name
 from .kernel import Kernel, would_answer_arp
 from .model import GuestPath, Step, Trace
 from .packets import Capture, Kind, Packet, frame, neighbour_request, solicited_mac

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..values import max_length
+from ..core.values import max_length
 from .model import GuestPath, Step, Trace
 
 #: Consecutive failed traces that make a fault.

@@ -1,1 +1,1 @@
-"""The blueprint: pages, REST API, and the endpoints for the other gateway."""
+"""The blueprint: it assembles the features' pages, the REST API and the endpoints for monitors and the peer."""

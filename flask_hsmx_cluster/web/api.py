@@ -17,19 +17,19 @@ from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
 from .. import features
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.client import read_json
 from ..core.rpc.request import VERBS, WEB_VERBS, Argument, Verb, WebRequest
 from ..core.rpc.schema import Schema
+from ..core.settings import model as settings
+from ..core.values import Json
 from ..core.web import rest
+from ..core.web.access import needs
+from ..core.web.handover import act_after
+from ..core.web.host_compatibility import complete_body
+from ..core.web.page import call, json_error
+from ..core.web.reached_address import connected_addresses
 from ..errors import ClusterError, RequestRefused
-from ..sentence import Sentence
-from ..settings import model as settings
-from ..values import Json
-from .access import needs
-from .handover import act_after
-from .host_compatibility import complete_body
-from .page import call, json_error
-from .reached_address import connected_addresses
 
 #: Longest request, bytes: the settings plus the other arguments.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024

@@ -8,9 +8,10 @@ from flask import Blueprint, Response
 from jinja2 import FileSystemLoader
 
 from .. import features
+from ..core.web import access, host_compatibility
+from ..core.web.page import show_error
 from ..errors import ClusterError
-from . import access, api, host_compatibility, monitoring, openapi, relay
-from .page import show_error
+from . import api, monitoring, openapi, relay
 from .template_names import template_names
 
 

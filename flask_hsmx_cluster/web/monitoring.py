@@ -13,11 +13,11 @@ from flask import Blueprint, Response, current_app, jsonify, request
 
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
+from ..core.web.access import monitored
+from ..core.web.page import wants_json
 from ..errors import ClusterError
 from ..extension import state
 from ..status.metrics import metrics_text as metrics_text
-from .access import monitored
-from .page import wants_json
 
 #: Content type of ``/metrics``.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

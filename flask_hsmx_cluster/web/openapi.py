@@ -13,11 +13,11 @@ from flask import Blueprint, Response, jsonify, url_for
 from ..core.health.status import SECTIONS
 from ..core.rpc.request import Verb
 from ..core.rpc.schema import Components, Schema
+from ..core.values import named
 from ..core.web import rest
+from ..core.web.access import needs
 from ..errors import FindingJson
-from ..values import named
 from ..version import __version__
-from .access import needs
 from .api import OPERATIONS
 
 named("Finding")(FindingJson)  # its own module cannot import the decorator

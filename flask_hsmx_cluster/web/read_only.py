@@ -24,15 +24,15 @@ from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
+from ..core.web.layout import render_page
+from ..core.web.page import http_status, json_error, wants_json
 from ..errors import ClusterError, NotActive
 from ..extension import state
-from ..replication.host_app import host_database
-from ..replication.migration.config import PAUSED_MESSAGE
+from ..replication.scope.host_app import host_database
+from ..replication.storage.migration_config import PAUSED_MESSAGE
 from ..signals import write_refused
-from ..translate import gettext as _
-from .layout import render_page
-from .page import http_status, json_error, wants_json
 
 log = logging.getLogger(__name__)
 

@@ -17,12 +17,12 @@ from flask.blueprints import BlueprintSetupState
 from ..core.node.api import RelayedMessage, RelayPeerMessage
 from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
+from ..core.web import host_compatibility
+from ..core.web.access import is_relay, relay
+from ..core.web.page import http_status
 from ..core.web.state import state
 from ..errors import ClusterError
-from ..peer.api import RelayPairingMessage
-from . import host_compatibility
-from .access import is_relay, relay
-from .page import http_status
+from ..membership.api import RelayPairingMessage
 
 _CONTENT_TYPE = "application/octet-stream"
 #: The key of the WSGI environment that says that the view has run.

@@ -17,8 +17,8 @@ from flask.sessions import SecureCookieSessionInterface, SessionInterface, Sessi
 from sqlalchemy.exc import SQLAlchemyError
 from werkzeug.local import LocalProxy
 
-from ..replication.host_app import host_database
 from ..replication.may_write import may_write
+from ..replication.scope.host_app import host_database
 from .read_only import is_refusal
 
 if TYPE_CHECKING:

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 from ..core.health import text as health_text
 from ..core.i18n import formats
+from ..core.i18n.translate import TEMPLATE_NAMES
 from ..extension import state
-from ..peer import text as membership_text
+from ..membership import text as membership_text
 from ..replication import text as replication_text
-from ..text import status as status_text
-from ..translate import TEMPLATE_NAMES
+from ..status import text as status_text
 
 WORDS = SimpleNamespace(
     duration=formats.format_duration,

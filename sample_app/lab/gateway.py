@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.control import ControlClient
+from flask_hsmx_cluster.core.linux.file_io import MEMORY_LINK
 from flask_hsmx_cluster.errors import AgentUnavailable
-from flask_hsmx_cluster.linux.file_io import MEMORY_LINK
 
 from .namespace import TIMEOUT_S, LabError, Namespace
 from .postgres import PostgresServer

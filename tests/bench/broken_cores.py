@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.simulation.broken.cores import all_cores
-from tests.simulation.broken.court import MutationRunner
+from tests.simulation.broken.mutation_runner import MutationRunner
 
 from .results import Results
 

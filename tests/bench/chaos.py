@@ -1,7 +1,7 @@
 """Seeded faults on a real pair, for as many minutes as are asked for, and both nodes booting together.
 
 Each episode gives the figures of its fault's cases, or of ``overlapping`` where there were several. Pairs with an
-arbiter have cases of their own, which begin with how it is used. The table of bounds is ``tests/chaos/bounds.py``; a
+arbiter have cases of their own, which begin with how it is used. The table of bounds is ``tests/tools/chaos/bounds.py``; a
 figure beyond its bound is a failure. Records and pictures are beside the figures, in ``.work/bench/chaos-...``. See
 ``tests/README.md``.
 """
@@ -11,14 +11,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
-from flask_hsmx_cluster.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from sample_app.lab import LabError
-from tests.chaos.__main__ import line
-from tests.chaos.bounds import AFTER_STALL, bound
-from tests.chaos.driver import Run
-from tests.chaos.kinds import possible
-from tests.chaos.record import FAULT, Record
-from tests.chaos.verdict import Verdict
+from tests.tools.chaos.__main__ import line
+from tests.tools.chaos.bounds import AFTER_STALL, bound
+from tests.tools.chaos.driver import Run
+from tests.tools.chaos.kinds import possible
+from tests.tools.chaos.record import FAULT, Record
+from tests.tools.chaos.verdict import Verdict
 
 from . import booting
 from .results import Results

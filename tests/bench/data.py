@@ -16,12 +16,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from flask_hsmx_cluster.replication import promotion, write_fence
-from flask_hsmx_cluster.replication.connections import Connection
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import promotion, write_fence
+from flask_hsmx_cluster.replication.postgres.connections import Connection
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import LabError
 from sample_app.lab.postgres import PostgresServer, binaries
-from tests.replication.side import GatewayDatabase
+from tests.replication.gateway_database import GatewayDatabase
 
 from . import data_lab, data_large, former, quarantine
 from .results import Results

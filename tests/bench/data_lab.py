@@ -24,7 +24,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from sample_app.lab import Gateway, Lab, LabError, Seller, form, wait_for_roles
 from sample_app.lab.measure import Sale
 from sample_app.lab.postgres import PostgresServer

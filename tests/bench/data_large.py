@@ -18,14 +18,15 @@ from functools import partial
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import commit_mode, follow, subscriptions
-from flask_hsmx_cluster.replication.connections import Gateways, connect, fetch_one
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_one
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.conftest import FOLLOWER, PASSWORD
-from tests.replication.side import NODE_IDS, GatewayDatabase, wait_until
+from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 from .contents import differing
 from .data_lab import hotel, server_of

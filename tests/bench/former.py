@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sample_app.lab import Lab
-from tests.upgrade.installation import Installation, take_out
+from tests.compatibility.installation import Installation, take_out
 
 COMMIT = ""
 

@@ -12,10 +12,10 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 
+from sample_app.demo.tour import UNLIMITED_MBIT
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 from sample_app.lab.guest import Guest, sell_voucher, until
 from sample_app.machines import APP, Machines
-from sample_app.tour import UNLIMITED_MBIT
 
 from .results import Results
 

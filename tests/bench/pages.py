@@ -77,7 +77,7 @@ class Relay(socketserver.ThreadingTCPServer):
 def cluster() -> Iterator[tuple[Gateway, Relay, Any]]:
     """Yield the active gateway, the relay to it, and a browser that is signed in there."""
     from ..browser.pictures import signed_in
-    from ..chromium import chromium
+    from ..support.chromium import chromium
 
     with Lab(app=APP, postgres=True) as lab, contextlib.closing(Machines(lab)) as machines:
         for gateway in lab.gateways:

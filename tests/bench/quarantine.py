@@ -12,9 +12,9 @@ import time
 from collections.abc import Iterator
 from functools import partial
 
-from flask_hsmx_cluster.replication import commit_mode
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import commit_mode
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import LabError
 from tests.replication.conftest import Pair, drop_subscriptions, renew
 from tests.replication.hosted import Hosted

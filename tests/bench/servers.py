@@ -8,10 +8,10 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
 from tests.replication.conftest import make_follower
-from tests.replication.side import NODE_IDS, GatewayDatabase, wait_until
+from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
 SETTINGS = {**READY, "shared_buffers": "128MB", "max_connections": "60", "autovacuum": "off"}

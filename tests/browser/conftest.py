@@ -15,12 +15,15 @@ from werkzeug.serving import make_server
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 
+from sample_app.demo.lab_page.bench import Refused  # noqa: E402
+from sample_app.demo.lab_page.server import create_app as create_lab_page  # noqa: E402
 from sample_app.firmware import create_app  # noqa: E402
 from sample_app.firmware.models import db  # noqa: E402
-from sample_app.lab_page.bench import Refused  # noqa: E402
-from sample_app.lab_page.server import create_app as create_lab_page  # noqa: E402
 
-from ..chromium import CHROMIUM, chromium  # noqa: E402
+from ..support.chromium import (  # noqa: E402
+    CHROMIUM,
+    chromium,
+)
 from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, files_tree, kept_row  # noqa: E402
 
 

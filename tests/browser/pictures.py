@@ -13,7 +13,7 @@ from typing import Any
 
 from sample_app.firmware import create_app
 
-from ..chromium import chromium
+from ..support.chromium import chromium
 from ..web.fake_agent import FakeAgent
 from ..web.scenes import SCENES, pages
 from .conftest import serving

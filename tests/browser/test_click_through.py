@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from sample_app.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, free_ports
+from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab
-from sample_app.lab_page.server import LabPage
 from sample_app.machines import APP, Machines
 
 from .looks import VIEWS, flaws

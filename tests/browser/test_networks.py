@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, free_ports
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.machines import APP, Machines

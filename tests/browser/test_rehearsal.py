@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, free_ports
 
 from ..lab.hotel import hotel, needs_postgres
 from ..lab.test_rehearsal import ready

@@ -16,18 +16,18 @@ from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin
 
 from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.core.settings.pppoe import MAX_CONNECTIONS
+from flask_hsmx_cluster.core.settings.revisions import MAX_LINEAGE, Revision
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
 from flask_hsmx_cluster.notify.manager import MAX_RECEIVED_IDS, MAX_REPORTED_ALARMS
 from flask_hsmx_cluster.notify.message import Notice
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
-from flask_hsmx_cluster.replication import preflight as replication_preflight
 from flask_hsmx_cluster.replication.manager import CREDENTIALS
+from flask_hsmx_cluster.replication.prepare import preflight as replication_preflight
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
-from flask_hsmx_cluster.settings.revisions import MAX_LINEAGE, Revision
 from tests.unit.gateways import World, in_memory, without_real_links
-from tests.unit.replication.quarantine.test_admin import Link
+from tests.unit.replication.quarantine.test_requests import Link
 from tests.unit.replication.test_forming import Database
 
 from .target import Broken
@@ -81,7 +81,7 @@ class FuzzPair:
         self._stack.callback(patch.undo)
         without_real_links(patch)
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
-        patch.setattr("flask_hsmx_cluster.linux.nftables.ruleset", _no_ruleset)
+        patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _no_ruleset)
         self._root = self._stack.enter_context(in_memory())
         self._formed = formed
         self._number = 0

@@ -12,13 +12,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import create_lease, ensure_virtual_devices, ports_now, remove_virtual_devices
-from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.linux.netlink import RequestSocket
-from flask_hsmx_cluster.linux.ports import prepare_port, read_sysctl
-from flask_hsmx_cluster.networks import manager, proxy_guard
-from flask_hsmx_cluster.networks.config import Alias, Network
-from flask_hsmx_cluster.settings.model import Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.heartbeat.devices import (
+    create_lease,
+    ensure_virtual_devices,
+    ports_now,
+    remove_virtual_devices,
+)
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
+from flask_hsmx_cluster.core.linux.netlink import RequestSocket
+from flask_hsmx_cluster.core.linux.ports import prepare_port, read_sysctl
+from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.networks import Alias, Network
+from flask_hsmx_cluster.network import manager, proxy_guard
 from sample_app.lab import Lab
 
 from .hotel import wait_until

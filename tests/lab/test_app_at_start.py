@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster.errors import AgentUnavailable
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 from .hotel import in_order, needs_postgres
 
 APP = "tests.lab.unreliable_firmware:create_app"

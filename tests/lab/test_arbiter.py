@@ -15,7 +15,7 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import roles
 
 from ..etcd import LabArbiter
-from ..waiting import within
+from ..support.waiting import within
 from .hotel import wait_until
 
 

@@ -13,14 +13,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
+from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.core.heartbeat.startup import TermMemory
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.heartbeat.announcements import PortFrames
-from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
-from flask_hsmx_cluster.heartbeat.startup import TermMemory
-from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from sample_app.lab import Lab
 
 A = "a" * 32

@@ -1,4 +1,4 @@
-"""A little of the chaos that ``python -m tests.chaos`` makes for hours: a few seeded faults, and every safety holds."""
+"""A little of the chaos that ``python -m tests.tools.chaos`` makes for hours: a few seeded faults, and every safety holds."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from pathlib import Path
 import pytest
 
 from tests.bench import former
-from tests.chaos.driver import known, run_episode
-from tests.chaos.green import verdict as green
-from tests.chaos.green.episode import EARLY
-from tests.chaos.green.report import summarise
-from tests.chaos.green.run import Run
-from tests.chaos.green.schedule import draw_episodes
-from tests.chaos.record import HELD, ROLE, Record, lane, read
-from tests.chaos.schedule import episodes
-from tests.chaos.site import Site, site
-from tests.chaos.timeline import draw_run
-from tests.chaos.verdict import judge
+from tests.tools.chaos.driver import known, run_episode
+from tests.tools.chaos.green import verdict as green
+from tests.tools.chaos.green.episode import EARLY
+from tests.tools.chaos.green.report import summarise
+from tests.tools.chaos.green.run import Run
+from tests.tools.chaos.green.schedule import draw_episodes
+from tests.tools.chaos.record import HELD, ROLE, Record, lane, read
+from tests.tools.chaos.schedule import episodes
+from tests.tools.chaos.site import Site, site
+from tests.tools.chaos.timeline import draw_run
+from tests.tools.chaos.verdict import judge
 
 from .hotel import needs_postgres
 

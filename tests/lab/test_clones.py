@@ -14,7 +14,7 @@ from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 from sample_app.lab.namespace import Namespace, run
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
-from ..waiting import within
+from ..support.waiting import within
 from .test_cluster import alarm_keys
 
 

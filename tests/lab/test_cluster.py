@@ -19,14 +19,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S
-from flask_hsmx_cluster.linux.frame_builder import FrameRequest, build_frames
-from flask_hsmx_cluster.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
-from ..waiting import within
+from ..support.waiting import within
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
 LEASE_S = 2.0

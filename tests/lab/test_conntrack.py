@@ -16,7 +16,7 @@ import pytest
 from sample_app.lab import Conversation, Gateway, Lab, wait_for_roles
 from tests.bench.connections import move, pair_with_wan, service_status, wait_for_conntrack_sync
 
-from ..waiting import within
+from ..support.waiting import within
 
 _PATH = "/usr/sbin:/sbin:/usr/bin"
 pytestmark = pytest.mark.skipif(

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication.stream_health import StreamReport
+from flask_hsmx_cluster.replication.checks.stream_health import StreamReport
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 

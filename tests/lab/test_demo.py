@@ -13,12 +13,12 @@ from typing import Any
 
 import pytest
 
-from sample_app import demo
+from sample_app.demo import __main__
+from sample_app.demo.lab_page.bench import Bench, Refused
+from sample_app.demo.lab_page.client import COLUMNS
 from sample_app.lab import Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
-from sample_app.lab_page.bench import Bench, Refused
-from sample_app.lab_page.client import COLUMNS
 from sample_app.machines import APP, Machines
 
 
@@ -40,9 +40,9 @@ def test_the_tour_passes_and_prints_only_json() -> None:
 
 
 def test_a_second_demo_takes_other_ports() -> None:
-    first = demo.free_ports(23450)
+    first = __main__.free_ports(23450)
     with contextlib.closing(socket.create_server(("127.0.0.1", first + 2))):
-        assert demo.free_ports(first) == first + 10
+        assert __main__.free_ports(first) == first + 10
 
 
 @pytest.fixture(scope="module")

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from flask_hsmx_cluster.values import Json
+from flask_hsmx_cluster.core.values import Json
 from sample_app.lab import Gateway, Lab
 
-from ..fault_table import RECORDINGS, Row, read_rows
+from ..support.fault_table import RECORDINGS, Row, read_rows
 from .hotel import alarms, hotel, in_order, needs_postgres, wait_until
 
 pytestmark = [needs_postgres, pytest.mark.thorough]

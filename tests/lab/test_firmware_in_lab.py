@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from sample_app.demo.forward import Forwarder, Target
 from sample_app.firmware.network import STATED_FILE, Port, ports_from_ip, save_settings
-from sample_app.forward import Forwarder, Target
 from sample_app.lab import Gateway, Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import AGENT_UID, GROUP, WEB_UID

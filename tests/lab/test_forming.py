@@ -9,7 +9,7 @@ import pytest
 from flask_hsmx_cluster.errors import ChecksFailed, PairingFailed, RequestRefused
 from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 
 WRONG_CODE = "0000-0000-0000-0000-0000"
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from sample_app.demo.tour import UNLIMITED_MBIT
 from sample_app.lab import Gateway, Lab, LabError, wait_for_roles
 from sample_app.lab.guest import Guest, sell_voucher
 from sample_app.machines import Machines
-from sample_app.tour import UNLIMITED_MBIT
 from tests.bench.guests import hotel_with_portal, move, wrong
 
 from .hotel import connect, needs_postgres, wait_until

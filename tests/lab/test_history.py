@@ -9,7 +9,7 @@ from flask_hsmx_cluster.history.support_file import collect
 from sample_app.lab import Gateway, Lab, Pinger, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S
 
-from ..waiting import within
+from ..support.waiting import within
 
 
 def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:

@@ -18,7 +18,7 @@ from sample_app.lab.namespace import TIMEOUT_S, Namespace
 from sample_app.lab.privileges import AGENT_CAPABILITIES, AGENT_UID, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.topology import remove_stale_labs
 
-from ..waiting import within
+from ..support.waiting import within
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 LAB_OWNER = """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from flask_hsmx_cluster.networks import proxy_guard, steering
+from flask_hsmx_cluster.network import proxy_guard, steering
 from sample_app.lab import Lab
 
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", "installation.md")]

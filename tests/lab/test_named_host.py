@@ -9,7 +9,7 @@ import pytest
 
 from sample_app.lab import Lab, form, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 from . import named_firmware
 
 

@@ -10,13 +10,13 @@ from ipaddress import ip_address, ip_interface
 
 import pytest
 
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.diversions import may_divert
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.netlink import MonitorSocket, RequestSocket
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from flask_hsmx_cluster.core.linux.ports import Port, prepare_port, read_ports
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
-from flask_hsmx_cluster.linux.diversions import may_divert
-from flask_hsmx_cluster.linux.frame_builder import FrameRequest, build_frames
-from flask_hsmx_cluster.linux.netlink import MonitorSocket, RequestSocket
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
-from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
 from sample_app.lab import Gateway, Lab, Pinger, neighbour
 from sample_app.lab.namespace import TIMEOUT_S
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.datagram import DropReason
+from flask_hsmx_cluster.core.heartbeat.datagram import DropReason
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import ends
 from sample_app.lab.sshd import PROGRAM

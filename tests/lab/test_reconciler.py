@@ -10,12 +10,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import mac_of, ports_now
-from flask_hsmx_cluster.heartbeat.reconciler import Reconciler
-from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
-from flask_hsmx_cluster.linux.netlink import KernelRoute, RequestSocket
-from flask_hsmx_cluster.linux.ping import EchoRequest, EchoSocket
-from flask_hsmx_cluster.linux.ports import prepare_port
+from flask_hsmx_cluster.core.heartbeat.devices import mac_of, ports_now
+from flask_hsmx_cluster.core.heartbeat.reconciler import Reconciler
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.netlink import KernelRoute, RequestSocket
+from flask_hsmx_cluster.core.linux.ping import EchoRequest, EchoSocket
+from flask_hsmx_cluster.core.linux.ports import prepare_port
 from sample_app.lab import Lab
 
 from .hotel import wait_until

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.rpc import user
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.machines import APP, Machines
 
-from ..waiting import within
+from ..support.waiting import within
 
 FORMER = Lab.virtual_ip
 NEW = "10.0.0.111"

@@ -13,11 +13,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.router_advertiser import INITIAL_INTERVAL_S
-from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, virtual_link_local
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import INITIAL_INTERVAL_S
+from flask_hsmx_cluster.core.linux.router_advertisement import (
+    Advertisement,
+    AdvertisingSocket,
+    encode,
+    virtual_link_local,
+)
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 from .hotel import alarms, wait_until
 
 GUESTS = {"address": "fd00:0:0:5::1/64", "port": "lan1", "name": "guests", "advertise": "slaac", "dns": "fd00:0:0:5::1"}

@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Sweeper, form, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 from .hotel import wait_until
 
 GUESTS = "10.5.0.1"

@@ -9,12 +9,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from flask_hsmx_cluster.linux.packet_socket import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
+from flask_hsmx_cluster.core.linux.packet_socket import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 
 from ..fuzz.targets.frame import arp
 from ..simulation.kernel import SERVICE_TAG, received, tagged
-from ..waiting import within
+from ..support.waiting import within
 from .test_network import inside, wire_of
 
 GUEST = b"\2\0\0\0\0\x77"

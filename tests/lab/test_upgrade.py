@@ -22,7 +22,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 
-from ..upgrade.installation import Installation, releases, take_out
+from ..compatibility.installation import Installation, releases, take_out
 from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
 from .test_notifications import KEY, Monitor
 from .test_restart import service_manager, term

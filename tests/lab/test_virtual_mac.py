@@ -9,14 +9,14 @@ from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import create_lease
-from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.linux.address_lease import AddressLease, place_on_port
-from flask_hsmx_cluster.linux.netlink import RequestSocket
-from flask_hsmx_cluster.linux.ports import prepare_port, read_ports
-from flask_hsmx_cluster.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
-from flask_hsmx_cluster.networks.config import Route
-from flask_hsmx_cluster.settings.model import Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.heartbeat.devices import create_lease
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.netlink import RequestSocket
+from flask_hsmx_cluster.core.linux.ports import prepare_port, read_ports
+from flask_hsmx_cluster.core.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
+from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.networks import Route
 from sample_app.lab import ArpWatch, Gateway, Lab, Pinger, form, neighbour, wait_for_roles
 
 from .hotel import wait_until

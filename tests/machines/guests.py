@@ -14,7 +14,7 @@ from pyroute2 import netns
 from sample_app.lab.measure import Pinger, Sale, longest_gap_ms
 from sample_app.lab.namespace import Namespace
 from tests.machines.site import Site
-from tests.waiting import within
+from tests.support.waiting import within
 
 ANSWER_WITHIN_S = 2
 # a web app that is slow is not to get more and more to do

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.machines.site import CACHE, LAN, REPOSITORY, ROUTER, Site
-from tests.waiting import within
+from tests.support.waiting import within
 
 REBOOT = 133  # exit status of systemd-nspawn: the system within asks to be started again
 EXT4_SHUTDOWN = 0x8004587D

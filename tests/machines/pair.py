@@ -22,7 +22,7 @@ from tests.machines.debian import bare_system
 from tests.machines.machine import Machine, clear
 from tests.machines.page import Block, Page, with_values
 from tests.machines.site import REPOSITORY, Site
-from tests.waiting import within
+from tests.support.waiting import within
 
 VIRTUAL_IP = "10.0.0.100"
 VALUES = {

@@ -22,7 +22,7 @@ from tests.machines.machine import clear
 from tests.machines.page import Page, with_values
 from tests.machines.pair import SYNC, VALUES, VIRTUAL_IP, Gateway, Pair
 from tests.machines.site import REPOSITORY, Site
-from tests.waiting import within
+from tests.support.waiting import within
 
 WRAPPERS = Path(__file__).parent / "wrappers"
 LOGIN_TIMEOUT_S = 60  # passwords are slow to hash

@@ -5,7 +5,7 @@ import pytest
 from tests.machines.page import Page
 from tests.machines.pair import Pair
 from tests.machines.site import REPOSITORY
-from tests.waiting import within
+from tests.support.waiting import within
 
 SOLD = "INSERT INTO voucher (code, seller_id) SELECT 'of the backup', min(id) FROM operator"
 

@@ -9,7 +9,7 @@ import pytest
 from tests.machines.observation import no_sale_lost
 from tests.machines.page import with_values
 from tests.machines.pair import Gateway, Pair, installed_pair
-from tests.waiting import within
+from tests.support.waiting import within
 
 UPGRADE_TIMEOUT_S = 1200
 VERSIONS = """. /etc/os-release; echo $VERSION_ID

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.compatibility.installation import released_versions, take_out
 from tests.machines.observation import no_sale_lost
 from tests.machines.pair import Gateway, Pair
-from tests.upgrade.installation import released_versions, take_out
-from tests.waiting import within
+from tests.support.waiting import within
 
 FROZEN_S = 5
 Fault = Callable[[Pair], AbstractContextManager[None]]  # happens when it is entered, is put right when it is left

@@ -12,7 +12,7 @@ import pytest
 from pyroute2 import netns
 
 from tests.machines.pair import Pair
-from tests.waiting import within
+from tests.support.waiting import within
 
 FRAMES = 0x8863
 PADI = 0x09

@@ -11,7 +11,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.config import ConfigVars
-from flask_hsmx_cluster.settings import model
+from flask_hsmx_cluster.core.settings import model
 
 from .pages import DOCS, PACKAGE, PAGES, first_cells, prose
 

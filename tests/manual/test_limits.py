@@ -6,33 +6,36 @@ import pytest
 
 from flask_hsmx_cluster import control, models
 from flask_hsmx_cluster.agent import api as agent_api
-from flask_hsmx_cluster.agent import control_server
-from flask_hsmx_cluster.agent.store import background_writer
-from flask_hsmx_cluster.agent.store import store as store_store
 from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.config import MAX_ENDPOINTS
+from flask_hsmx_cluster.core.decision import evidence
+from flask_hsmx_cluster.core.heartbeat import datagram, router_advertiser, transport
+from flask_hsmx_cluster.core.linux import packet_socket, router_advertisement
+from flask_hsmx_cluster.core.node import control_server, peer
+from flask_hsmx_cluster.core.rpc.worker import LONGEST_LINE
+from flask_hsmx_cluster.core.settings import interfaces as interfaces_config
+from flask_hsmx_cluster.core.settings import model, revisions
+from flask_hsmx_cluster.core.settings import networks as networks_config
 from flask_hsmx_cluster.core.settings import notify as notify_config
 from flask_hsmx_cluster.core.settings import pppoe as pppoe_config
-from flask_hsmx_cluster.decision import evidence
+from flask_hsmx_cluster.core.store import background_writer
+from flask_hsmx_cluster.core.store import store as store_store
+from flask_hsmx_cluster.core.web import access
 from flask_hsmx_cluster.files import config as files_config
 from flask_hsmx_cluster.files import dry_run, state_files
-from flask_hsmx_cluster.heartbeat import datagram, router_advertiser, transport
-from flask_hsmx_cluster.interfaces import config as interfaces_config
-from flask_hsmx_cluster.linux import packet_socket, router_advertisement
-from flask_hsmx_cluster.networks import alias_import
-from flask_hsmx_cluster.networks import config as networks_config
+from flask_hsmx_cluster.firewall import port_probes
+from flask_hsmx_cluster.membership import pairing
+from flask_hsmx_cluster.network import alias_import
 from flask_hsmx_cluster.notify import __main__ as sending
 from flask_hsmx_cluster.notify import delivery, message, policy, sender, webhook
 from flask_hsmx_cluster.notify import manager as notify_manager
-from flask_hsmx_cluster.peer import pairing, rpc
-from flask_hsmx_cluster.preflight import checks, ports
 from flask_hsmx_cluster.renewal import __main__ as looking
 from flask_hsmx_cluster.renewal import certificate, probe
-from flask_hsmx_cluster.replication import pgoutput, scope
+from flask_hsmx_cluster.replication.postgres import pgoutput
 from flask_hsmx_cluster.replication.quarantine import api as quarantine_api
-from flask_hsmx_cluster.settings import model, parsing, revisions
-from flask_hsmx_cluster.web import access, api, monitoring
-from flask_hsmx_cluster.worker import LONGEST_LINE
+from flask_hsmx_cluster.replication.scope import scope
+from flask_hsmx_cluster.settings import checks, parsing
+from flask_hsmx_cluster.web import api, monitoring
 
 from .pages import DOCS
 
@@ -59,7 +62,7 @@ MI = 1024 * 1024
             f"{control.MAX_MESSAGE // KI} KiB, {control_server.RATE_PER_S:.0f} a second "
             f"(bursts of {control_server.BURST:.0f}), {control_server.MAX_RELAYED} at a time",
         ),
-        ("Replay protection", f"{rpc.MAX_REMEMBERED} requests"),
+        ("Replay protection", f"{peer.MAX_REMEMBERED} requests"),
         ("Pairing", f"{pairing.LIFETIME_S // 60} minutes, {pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} "),
         ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MAX_ENDPOINTS} members"),
         (
@@ -83,7 +86,7 @@ MI = 1024 * 1024
         ),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
         ("Interfaces", f"{checks.MAX_PORTS}, with {checks.MAX_ADDRESSES} addresses"),
-        ("Interfaces", f"{ports.MAX_SERVICES} services"),
+        ("Interfaces", f"{port_probes.MAX_SERVICES} services"),
         ("Tables", f"{scope.MAX_TABLES}, with {scope.MAX_COLUMNS} columns"),
         ("Changed files", f"{files_config.MAX_PATHS} paths of {files_config.MAX_PATH} characters"),
         ("File copies", f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free. More than {dry_run.MAX_DELETIONS}"),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.promise.markdown import anchor
+from tests.tools.guarantees.markdown import anchor
 
 from .pages import DOCS, PACKAGE, PAGES, REPOSITORY, blocks, name, prose, spans
 

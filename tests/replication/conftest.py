@@ -13,15 +13,15 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from flask_hsmx_cluster.replication.access import drop_access, set_access
+from flask_hsmx_cluster.replication.prepare.access import drop_access, set_access
 from sample_app.lab.postgres import MIN_VERSION, READY, PostgresServer, binaries, free_port
 
-from . import stock
+from . import default_server
 
 _HERE = Path(__file__).parent
 
 #: The firmware's database and the plain user who owns it.
-DATABASE = OWNER = stock.DATABASE
+DATABASE = OWNER = default_server.DATABASE
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -124,14 +124,14 @@ def pair(two_servers: Pair) -> Pair:
 
 
 @pytest.fixture(scope="session")
-def ready(servers_directory: Path) -> Iterator[stock.Ready]:
+def ready(servers_directory: Path) -> Iterator[default_server.Ready]:
     """A stock server that was prepared: one for all tests of that, because it takes seconds."""
-    with stock.prepared(servers_directory) as ready:
+    with default_server.prepared(servers_directory) as ready:
         yield ready
 
 
 @pytest.fixture
-def pinned(ready: stock.Ready, tmp_path: Path) -> Path:
+def pinned(ready: default_server.Ready, tmp_path: Path) -> Path:
     """Where the other gateway has that server's certificate."""
     path = tmp_path / "peer.crt"
     path.write_text(ready.credentials.certificate)
@@ -139,10 +139,10 @@ def pinned(ready: stock.Ready, tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def open_to_peer(ready: stock.Ready) -> Iterator[psycopg.Connection[Any]]:
+def open_to_peer(ready: default_server.Ready) -> Iterator[psycopg.Connection[Any]]:
     """The agent's own connection, with the peer let in from its addresses."""
     with psycopg.connect(ready.credentials.dsn, autocommit=True) as connection:
-        set_access(connection, stock.PEER, password=stock.PASSWORD)
+        set_access(connection, default_server.PEER, password=default_server.PASSWORD)
         yield connection
         drop_access(connection)
 

@@ -8,18 +8,20 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, promotion, schema, subscriptions, table_checks
-from flask_hsmx_cluster.replication.catalog import shared_tables
-from flask_hsmx_cluster.replication.connections import Connection, Gateways, connect, fetch_one
-from flask_hsmx_cluster.replication.names import PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, stream_rows
-from flask_hsmx_cluster.replication.rejoin import RejoinResult, rejoin
-from flask_hsmx_cluster.replication.scope import Scope, TableScope, mirror_trigger_sql
-from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.verify import VerifyResult, verify
+from flask_hsmx_cluster.replication.failover import promotion, subscriptions
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.postgres.catalog import shared_tables
+from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access, table_checks
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.resync.rejoin import RejoinResult, rejoin
+from flask_hsmx_cluster.replication.resync.verify import VerifyResult, verify
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
+from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import FOLLOWER, PASSWORD, Pair

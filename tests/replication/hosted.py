@@ -6,12 +6,14 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, follow, subscriptions, table_checks, timelines, write_fence
-from flask_hsmx_cluster.replication.connections import Connection, Gateways, connect
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.names import PEER_ROLE
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.failover import subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access, table_checks
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
 from .gateways import Gateway, TwoGateways, wait_for

@@ -16,22 +16,23 @@ from psycopg.conninfo import make_conninfo
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication import subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.migration import database, triggers
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.migration import migrator
 from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
-from flask_hsmx_cluster.replication.migration.config import RENEW_TIMEOUT_S, TICKET_SETTING
 from flask_hsmx_cluster.replication.migration.manager import MigrationManager
 from flask_hsmx_cluster.replication.peer_api import GetPeerForkPoint
-from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.storage import migration_triggers
+from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 
 from ..migrations import Migrations
 from .conftest import FOLLOWER, OWNER, PASSWORD, Pair
-from .side import boot_time_s, wait_until
+from .gateway_database import boot_time_s, wait_until
 
 #: The points of the command at which a test can interfere.
 PHASES = ("begun", "migrated", "published", "taken over")
@@ -175,10 +176,12 @@ class MigratingPair:
     def __init__(self, servers: Pair, history: Migrations, scope: Scope, monkeypatch: pytest.MonkeyPatch) -> None:
         self._skew_s = 0.0
         self._term = 0
-        monkeypatch.setattr(database, "boot_time_s", lambda: boot_time_s() + self._skew_s)
-        monkeypatch.setattr(database, "CATCH_UP_TIMEOUT_S", 3 * STALLED_S)
-        impatient = triggers.FUNCTIONS.replace(f"0..{triggers.PEER_STEPS_TIMEOUT_S * 10} LOOP", "0..0 LOOP")
-        monkeypatch.setattr(triggers, "FUNCTIONS", impatient)  # no agent would answer meanwhile
+        monkeypatch.setattr(migrator, "boot_time_s", lambda: boot_time_s() + self._skew_s)
+        monkeypatch.setattr(migrator, "CATCH_UP_TIMEOUT_S", 3 * STALLED_S)
+        impatient = migration_triggers.FUNCTIONS.replace(
+            f"0..{migration_triggers.PEER_STEPS_TIMEOUT_S * 10} LOOP", "0..0 LOOP"
+        )
+        monkeypatch.setattr(migration_triggers, "FUNCTIONS", impatient)  # no agent would answer meanwhile
         self.a = Gateway(self, "a", servers.a, scope)
         self.b = Gateway(self, "b", servers.b, scope)
         for gateway in (self.a, self.b):

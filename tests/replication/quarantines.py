@@ -6,17 +6,17 @@ from dataclasses import replace
 from typing import Any
 
 from flask_hsmx_cluster.core.rpc.request import Reply, WorkerRequest
+from flask_hsmx_cluster.core.rpc.worker import WorkerDispatcher
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import Connection, connect
-from flask_hsmx_cluster.replication.names import PEER_ROLE
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.quarantine import worker_api
-from flask_hsmx_cluster.replication.quarantine.applying import ReapplyRunner
 from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
+from flask_hsmx_cluster.replication.quarantine.reapply_runner import ReapplyRunner
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
-from flask_hsmx_cluster.worker import WorkerDispatcher
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 
-from ..waiting import within
+from ..support.waiting import within
 from .gateways import Gateway, TwoGateways
 
 ALL = Filter(upto=2**62)

@@ -6,7 +6,7 @@ import itertools
 from dataclasses import dataclass, field
 from random import Random
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 #: Many are names that a query may use for itself.
 NAMES = (

@@ -8,10 +8,10 @@ from typing import Any
 
 import psycopg
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, GatewayDatabase
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SEQUENCES = 60
 NUMBERED = [f"n{number}" for number in range(SEQUENCES)]

@@ -11,18 +11,18 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication.access import (
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PUBLICATION
+from flask_hsmx_cluster.replication.prepare.access import (
     admitted_addresses,
     drop_access,
     grant_shared,
     pin_certificate,
     set_access,
 )
-from flask_hsmx_cluster.replication.names import APPLY_ROLE, PUBLICATION
-from flask_hsmx_cluster.replication.server_certificate import new_certificate
+from flask_hsmx_cluster.replication.prepare.server_certificate import new_certificate
 
 from .conftest import Pair, plant_invalid_certificates
-from .stock import STRANGER, Ready, eventually, proxy_from, refused
+from .default_server import STRANGER, Ready, eventually, proxy_from, refused
 
 
 def test_agent_role_can_log_in_only_over_the_unix_socket(ready: Ready) -> None:

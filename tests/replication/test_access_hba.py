@@ -8,17 +8,12 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.access import (
-    MAX_ADDRESSES,
-    drop_access,
-    set_access,
-    validate_database_name,
-)
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.prepare import prepare
-from flask_hsmx_cluster.replication.requirements import check
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.prepare.access import MAX_ADDRESSES, drop_access, set_access, validate_database_name
+from flask_hsmx_cluster.replication.prepare.prepare import prepare
+from flask_hsmx_cluster.replication.prepare.requirements import check
 
-from .stock import DATABASE, PEER, Ready, eventually, hba, proxy_from, refused
+from .default_server import DATABASE, PEER, Ready, eventually, hba, proxy_from, refused
 
 
 def test_the_operators_lines_stay_as_they_are(ready: Ready, open_to_peer: psycopg.Connection[Any]) -> None:

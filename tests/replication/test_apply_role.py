@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import subscriptions
-from flask_hsmx_cluster.replication.connections import fetch_one
-from flask_hsmx_cluster.replication.names import APPLY_ROLE, SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import fetch_one
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, SUBSCRIPTION
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import DATABASE, OWNER, Pair
-from .side import NODE_IDS, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 SCOPE = Scope(
     (

@@ -11,15 +11,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import audit, drift, requirements
+from flask_hsmx_cluster.replication.checks import audit
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.prepare import drift, requirements
+from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
-from . import stock
-from .side import NODE_IDS, wait_until
+from . import default_server
+from .gateway_database import NODE_IDS, wait_until
 
 SCOPE = Scope(
     (
@@ -41,7 +42,7 @@ STATE = """SELECT
 class Gateway:
     """A prepared server that is its own peer, and its replicator."""
 
-    ready: stock.Ready
+    ready: default_server.Ready
     replicator: Replicator
 
     def execute(self, statements: str) -> list[tuple[Any, ...]]:
@@ -80,15 +81,22 @@ class Gateway:
 
 @pytest.fixture(scope="module")
 def prepared(servers_directory: Path) -> Iterator[Gateway]:
-    with stock.prepared(servers_directory / "audit") as ready:
+    with default_server.prepared(servers_directory / "audit") as ready:
         gateway = Gateway(ready, Replicator())
         gateway.execute(TABLES.replace("\n", " "))
         credentials = ready.credentials
         peer = PeerDatabase(
-            NODE_IDS[1], stock.PEER, ready.server.port, stock.DATABASE, credentials.certificate, "1", "word", "word"
+            NODE_IDS[1],
+            default_server.PEER,
+            ready.server.port,
+            default_server.DATABASE,
+            credentials.certificate,
+            "1",
+            "word",
+            "word",
         )
         url = f"postgresql+psycopg://firmware@/hsmx?host={ready.server.directory}&port={ready.server.port}"
-        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=stock.LINKS, host_url=url)
+        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=default_server.LINKS, host_url=url)
         gateway.replicator.configure(setup, keep_lease=False)
         yield gateway
         gateway.replicator.audit.suspend()
@@ -124,7 +132,7 @@ def test_changed_cluster_settings_are_restored(gateway: Gateway, change: str) ->
     assert gateway.audit() == {}
     assert gateway.execute(STATE) == before
     listen = "SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1"
-    assert all(address in gateway.execute(listen)[0][0] for address in stock.LINKS)
+    assert all(address in gateway.execute(listen)[0][0] for address in default_server.LINKS)
     wait_until(gateway.peer_logs_in)
 
 

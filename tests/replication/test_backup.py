@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.replication import write_fence
-from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.storage import archived_copies
 from sample_app.lab.postgres import PostgresServer, binaries
 
 from .conftest import DATABASE, OWNER, Pair

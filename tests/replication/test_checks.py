@@ -12,15 +12,18 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication import checks, schema, subscriptions, table_checks, write_fence
-from flask_hsmx_cluster.replication.catalog import SchemaMismatch, published_tables
+from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.preflight import SurveyedDatabase
-from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, published_tables
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.prepare import table_checks
+from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.requirements import survey
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.requirements import survey
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.worker_api import StartChecks
 
 from .conftest import Pair

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials
 
 from .conftest import DATABASE, Pair
-from .stock import eventually
+from .default_server import eventually
 
 
 @pytest.fixture

@@ -12,15 +12,15 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import commit_control, commit_mode
-from flask_hsmx_cluster.replication.commit_control import CommitControl
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.failover import commit_control, commit_mode
+from flask_hsmx_cluster.replication.failover.commit_control import CommitControl
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
-from .side import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
 from .test_worker import replicator_of
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))

@@ -7,17 +7,17 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import commit_mode, promotion, subscriptions
-from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions
+from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
 
 from .conftest import Pair
-from .side import NODE_IDS, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 

@@ -9,17 +9,17 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from flask_hsmx_cluster.replication import promotion, write_fence
-from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.failover import promotion, write_fence
+from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
 from .tables import client, rows
 
 SCOPE = Scope(

@@ -10,14 +10,12 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import connections
-from flask_hsmx_cluster.replication.access import (
-    pin_certificate,
-)
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.replication.postgres import connections
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.replication.prepare.access import pin_certificate
 
 from .conftest import Pair
-from .stock import Ready
+from .default_server import Ready
 
 
 def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:

@@ -14,20 +14,20 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
-from flask_hsmx_cluster.replication import continuity, subscriptions
-from flask_hsmx_cluster.replication.condition import CENSUS_FILE, Condition
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect
-from flask_hsmx_cluster.replication.inspection import DatabaseInspector
+from flask_hsmx_cluster.replication.failover import continuity, subscriptions
+from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, Condition
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker_api import GetServerInfo
 from sample_app.lab.postgres import PostgresServer, binaries
 
 from ..migrations import Migrations
 from .conftest import Pair, drop_subscriptions
+from .gateway_database import NODE_IDS, boot_time_s, wait_until
 from .migrating_pair import MigratingPair
-from .side import NODE_IDS, boot_time_s, wait_until
 
 SCOPE = Scope(
     (

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow, schema, subscriptions
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
 
 from .conftest import Pair
 from .gateways import TwoGateways

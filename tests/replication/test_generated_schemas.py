@@ -12,9 +12,9 @@ from contextlib import closing, suppress
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
-from flask_hsmx_cluster.replication import subscriptions
-from flask_hsmx_cluster.replication.table_checks import check_tables
-from tests.repeats import thorough_after
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
+from tests.support.repeats import thorough_after
 
 from .conftest import Pair
 from .gateways import Gateway, wait_for

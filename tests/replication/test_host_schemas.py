@@ -14,15 +14,18 @@ from flask import Flask
 from psycopg import errors
 
 from flask_hsmx_cluster import HSMXCluster, Shared
-from flask_hsmx_cluster.replication import checks, commit_mode, schema, subscriptions, table_checks
-from flask_hsmx_cluster.replication.connections import is_conflict, remedy_for
-from flask_hsmx_cluster.replication.declare import read
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.table_checks import check_scope, check_tables
-from flask_hsmx_cluster.replication.table_schema import Layout
+from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.postgres.connections import is_conflict, remedy_for
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.prepare import table_checks
+from flask_hsmx_cluster.replication.prepare.table_checks import check_scope, check_tables
+from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.table_schema import Layout
+from flask_hsmx_cluster.replication.storage import schema
 
 from .conftest import Pair
 from .gateways import wait_for

@@ -10,11 +10,12 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import follow, initial_copy, subscriptions
-from flask_hsmx_cluster.replication.catalog import SchemaMismatch
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.quarantine.store import Slot, Source, quarantine_writes
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.resync import follow, initial_copy
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.storage.quarantine_store import Slot, Source, quarantine_writes
 
 from .conftest import DATABASE, Pair
 from .gateways import TwoGateways

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import commit_mode
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import PEER_ROLE
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import commit_mode
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
-from .side import NODE_IDS, GatewayDatabase
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "log", "bulk")))
 TABLES = "CREATE TABLE voucher (id integer PRIMARY KEY, code text); CREATE TABLE log (id integer PRIMARY KEY)"

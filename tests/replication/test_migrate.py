@@ -10,8 +10,8 @@ import pytest
 from sqlalchemy.exc import DBAPIError
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.migration.config import SESSION_NAME
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.migration_config import SESSION_NAME
 
 from ..migrations import Migrations
 from .conftest import Pair

@@ -12,9 +12,10 @@ import pytest
 import sqlalchemy.exc
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication import checks, subscriptions, write_fence
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from ..migrations import Migrations
 from .conftest import Pair

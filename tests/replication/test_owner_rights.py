@@ -10,28 +10,21 @@ from typing import Any
 import pytest
 from psycopg import errors, sql
 
-from flask_hsmx_cluster.replication import (
-    access,
-    checks,
-    copy_in,
-    owner_rights,
-    publication_checks,
-    repair,
-    row_counts,
-    schema,
-    subscriptions,
-    write_fence,
-)
-from flask_hsmx_cluster.replication.connections import Connection, DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.names import APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine.filter import FOUND_BY_COMPARISON
-from flask_hsmx_cluster.replication.rejoin import rejoin
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.table_checks import check_tables
-from flask_hsmx_cluster.replication.verify import Replicas, verify
+from flask_hsmx_cluster.replication.checks import checks, repair
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
+from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access, row_counts
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
+from flask_hsmx_cluster.replication.resync.rejoin import rejoin
+from flask_hsmx_cluster.replication.resync.verify import Replicas, verify
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import publication_checks, schema
+from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair

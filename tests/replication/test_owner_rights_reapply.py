@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.rejoin import rejoin
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 
 from .conftest import Pair
 from .hosted import Hosted

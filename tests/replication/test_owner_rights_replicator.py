@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.replication import connections
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.postgres import connections
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from ..migrations import Migrations
 from .conftest import FOLLOWER, Pair

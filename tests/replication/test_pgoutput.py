@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication import pgoutput
-from flask_hsmx_cluster.replication.pgoutput import (
+from flask_hsmx_cluster.replication.postgres import pgoutput
+from flask_hsmx_cluster.replication.postgres.pgoutput import (
     UNCHANGED,
     Begin,
     Column,

@@ -11,17 +11,14 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flask_hsmx_cluster.errors import ChecksFailed
-from flask_hsmx_cluster.replication.access import (
-    admitted_addresses,
-    parse_addresses,
-)
 from flask_hsmx_cluster.replication.config import Credentials
-from flask_hsmx_cluster.replication.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import prepare
-from flask_hsmx_cluster.replication.requirements import check
+from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
+from flask_hsmx_cluster.replication.prepare.access import admitted_addresses, parse_addresses
+from flask_hsmx_cluster.replication.prepare.prepare import prepare
+from flask_hsmx_cluster.replication.prepare.requirements import check
 
 from .conftest import Pair
-from .stock import LINKS, PEER, Ready, eventually, hba, refused
+from .default_server import LINKS, PEER, Ready, eventually, hba, refused
 
 
 def test_default_server_becomes_ready(ready: Ready) -> None:

@@ -9,16 +9,16 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.config import Credentials
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.inspection import DatabaseInspector
-from flask_hsmx_cluster.replication.names import AGENT_ROLE
-from flask_hsmx_cluster.replication.prepare import prepare
-from flask_hsmx_cluster.replication.requirements import check
-from flask_hsmx_cluster.replication.server_certificate import new_certificate
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE
+from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
+from flask_hsmx_cluster.replication.prepare.prepare import prepare
+from flask_hsmx_cluster.replication.prepare.requirements import check
+from flask_hsmx_cluster.replication.prepare.server_certificate import new_certificate
 from flask_hsmx_cluster.replication.worker_api import RenewSecrets
 
 from .conftest import Pair
-from .stock import Ready
+from .default_server import Ready
 
 
 def test_test_servers_share_one_image(pair: Pair) -> None:

@@ -9,12 +9,12 @@ from functools import partial
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import commit_mode, promotion, write_fence
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.names import FOLLOWING, SUBSCRIPTION
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, write_fence
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.names import FOLLOWING, SUBSCRIPTION
 
 from .conftest import Pair
-from .side import GatewayDatabase, wait_until
+from .gateway_database import GatewayDatabase, wait_until
 from .tables import NUMBERED, client, contents, rows, two_gateways
 
 

@@ -12,21 +12,22 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
-from flask_hsmx_cluster.replication import access, catalog
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
-from flask_hsmx_cluster.replication.pgoutput import MalformedMessage
-from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.subscriptions import slot_of
+from flask_hsmx_cluster.replication.postgres import catalog
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
+from flask_hsmx_cluster.replication.postgres.pgoutput import MalformedMessage
+from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.quarantine import label
-from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
 from flask_hsmx_cluster.replication.quarantine.api import Change
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, mark_rows
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
 from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetValue
-from flask_hsmx_cluster.replication.scope import Scope
-from flask_hsmx_cluster.replication.subscriptions import slot_of
+from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.storage import quarantine_store
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
+from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, Slot, Source, mark_rows
 
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for

@@ -8,9 +8,10 @@ from dataclasses import replace
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.quarantine import archived_copies, bulk
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.quarantine import bulk
 from flask_hsmx_cluster.replication.quarantine.worker_api import Marked, MarkTransactions, WorkerDeleteArchive
+from flask_hsmx_cluster.replication.storage import archived_copies
 
 from .conftest import Pair
 from .gateways import TwoGateways

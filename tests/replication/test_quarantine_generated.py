@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
 from .hosted import Hosted

@@ -9,9 +9,10 @@ from flask import Flask
 from sqlalchemy import Engine, create_engine, text
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.linux.clock import boot_time_s
-from flask_hsmx_cluster.replication import schema, write_fence
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import schema
 
 from .conftest import Pair
 

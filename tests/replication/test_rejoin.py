@@ -11,20 +11,20 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import rejoin as rejoin_module
-from flask_hsmx_cluster.replication import subscriptions
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
-from flask_hsmx_cluster.replication.quarantine.filter import FOUND_BY_COMPARISON
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.subscriptions import slot_of
+from flask_hsmx_cluster.replication.failover.timelines import detect_older_publisher
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.row_resync import Replacement
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.subscriptions import slot_of
-from flask_hsmx_cluster.replication.timelines import detect_older_publisher
+from flask_hsmx_cluster.replication.resync import rejoin as rejoin_module
+from flask_hsmx_cluster.replication.resync.row_resync import Replacement
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import quarantine_store
+from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
+from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow
 
 from .conftest import Pair
 from .gateways import SCOPE, Gateway, TwoGateways, wait_for

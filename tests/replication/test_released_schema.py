@@ -10,15 +10,14 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.replication.quarantine import archived_copies
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import stream_rows
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
+from flask_hsmx_cluster.replication.storage.quarantine_store import stream_rows
 
-from ..upgrade.installation import releases, take_out
+from ..compatibility.installation import releases, take_out
 from .conftest import Pair
-from .side import NODE_IDS, GatewayDatabase
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO voucher VALUES (1, 'first')"
@@ -30,15 +29,15 @@ from flask_hsmx_cluster.replication.database import connect
 """,
     "0.2.0": """
 from flask_hsmx_cluster.replication import subscriptions, write_fence
-from flask_hsmx_cluster.replication.connections import connect
+from flask_hsmx_cluster.replication.postgres.connections import connect
 """,
 }
 #: What a released database worker does at its start.
 PREPARE = """
 import sys
 from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 scope = Scope((TableScope("public", "voucher", "shared"),))
 dsn, own, peer = sys.argv[1:]
 with connect(dsn) as connection:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.requirements import check_listening
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.requirements import check_listening
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import Pair
 

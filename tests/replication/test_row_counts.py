@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication import row_counts
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.prepare import row_counts
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
 

@@ -14,9 +14,9 @@ from psycopg import sql
 from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
-from flask_hsmx_cluster.replication import owner_rights
-from flask_hsmx_cluster.replication.declare import read
-from flask_hsmx_cluster.replication.scope import Scope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.postgres import owner_rights
+from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.scope import Scope, mirror_trigger_sql
 from sample_app.firmware.demo_data import demo_rows
 from sample_app.firmware.models import Base
 from sample_app.lab.postgres import PostgresServer

@@ -10,10 +10,10 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
 from flask_hsmx_cluster import may_write
-from flask_hsmx_cluster.replication import write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 
 from .conftest import Pair
-from .side import NODE_IDS, GatewayDatabase
+from .gateway_database import NODE_IDS, GatewayDatabase
 from .tables import SCOPE, TABLES, client, contents
 from .test_write_fence import fill
 

@@ -6,10 +6,11 @@ from contextlib import closing
 
 import sqlalchemy as sa
 
-from flask_hsmx_cluster.replication import requirements, subscriptions, table_checks, write_fence
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.declare import read
-from flask_hsmx_cluster.replication.stored_tables import still_shared
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.stored_tables import still_shared
+from flask_hsmx_cluster.replication.prepare import requirements, table_checks
+from flask_hsmx_cluster.replication.scope.declare import read
 
 from .conftest import Pair
 from .hosted import Hosted

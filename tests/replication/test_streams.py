@@ -8,20 +8,15 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.core.rpc.worker_api import StopWrites
-from flask_hsmx_cluster.replication import (
-    long_values,
-    promotion,
-    publication_checks,
-    schema,
-    subscriptions,
-)
+from flask_hsmx_cluster.replication.checks.stream_monitor import StreamMonitor
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
-from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.failover import promotion, subscriptions
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.stream_monitor import StreamMonitor
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import long_values, publication_checks, schema
 
 from .conftest import OWNER, Pair
 from .gateways import Gateway, wait_for

@@ -8,13 +8,15 @@ from collections.abc import Callable, Iterator
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import access, rejoin, subscriptions, timelines
-from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION
+from flask_hsmx_cluster.replication.failover import subscriptions, timelines
+from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
+from flask_hsmx_cluster.replication.failover.timelines import detect_older_publisher
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
+from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.timelines import detect_older_publisher
+from flask_hsmx_cluster.replication.resync import rejoin
 
 from .conftest import Pair
 from .gateways import Gateway, TwoGateways, wait_for

@@ -9,15 +9,16 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commands, prepare, server_certificate
+from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.prepare import prepare, server_certificate
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import PostgresServer, free_port
 
-from .side import NODE_IDS
-from .stock import DATABASE, LINKS
+from .default_server import DATABASE, LINKS
+from .gateway_database import NODE_IDS
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 

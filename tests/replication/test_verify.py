@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.replication import access, repair
-from flask_hsmx_cluster.replication import verify as verify_module
-from flask_hsmx_cluster.replication.connections import connect
-from flask_hsmx_cluster.replication.names import PEER_ROLE
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.verify import Replicas, TableResult, VerifyProgress
+from flask_hsmx_cluster.replication.checks import repair
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access
+from flask_hsmx_cluster.replication.resync import verify as verify_module
+from flask_hsmx_cluster.replication.resync.verify import Replicas, TableResult, VerifyProgress
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
 from .gateways import TwoGateways

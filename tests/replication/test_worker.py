@@ -10,19 +10,19 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, SetSynchronous
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.follow import PeerToFollow, Progress
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
-from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.resync.follow import PeerToFollow, Progress
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
-from .side import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"

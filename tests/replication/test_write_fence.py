@@ -11,11 +11,11 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from flask_hsmx_cluster.replication import write_fence
-from flask_hsmx_cluster.replication.names import PEER_ROLE
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
-from .side import GatewayDatabase, boot_time_s
+from .gateway_database import GatewayDatabase, boot_time_s
 from .tables import SCOPE, client, contents, rows, two_gateways
 
 #: Every way to write shared data. Those with a row that is there already find it: the superuser makes it.

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from flask_hsmx_cluster.arbiter.etcd import STEP_S
+from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ARBITER_REPLIES, ArbiterClient
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
-from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
-from flask_hsmx_cluster.heartbeat.worker_clients import ARBITER_REPLIES, ArbiterClient
 
 from .machine import Machine
 from .world import ALL_PATHS, TIMING, World

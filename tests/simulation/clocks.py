@@ -6,8 +6,8 @@ import time
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
-from flask_hsmx_cluster.heartbeat import data_freshness
-from flask_hsmx_cluster.linux import clock
+from flask_hsmx_cluster.core.heartbeat import data_freshness
+from flask_hsmx_cluster.core.linux import clock
 
 #: What the wall clocks show when a world begins.
 WALL = datetime(2030, 1, 1, tzinfo=UTC)

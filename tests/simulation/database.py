@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Role
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Role
 
 if TYPE_CHECKING:
     from flask_hsmx_cluster.core.rpc.request import WorkerRequest

@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.store.background_writer import RETRY_INTERVAL_S
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.store.background_writer import RETRY_INTERVAL_S
 from flask_hsmx_cluster.errors import ClusterError
 
 if TYPE_CHECKING:

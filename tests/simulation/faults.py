@@ -7,9 +7,9 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.graceful_restart import MIN_RESTART_S
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.graceful_restart import MIN_RESTART_S
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Timing
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld

@@ -1,6 +1,6 @@
 """The hard cases: what breaks clusters of two, the rule that closes each, and the scenarios that prove it.
 
-One list, from which the promise's table is generated (:mod:`tests.promise`) and by which a test finds each scenario.
+One list, from which the promise's table is generated (:mod:`tests.tools.guarantees`) and by which a test finds each scenario.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             f"{_FAULTS}::test_gates_delay_a_takeover_but_do_not_prevent_it",
             f"{_MORE}::test_gate_stops_blocking_a_takeover_after_three_leases",
-            "unit/agent/test_api.py::test_maintenance_survives_a_restart_and_expires",
+            "unit/node/test_api.py::test_maintenance_survives_a_restart_and_expires",
             f"{_LAB}::test_maintenance_hands_over_and_blocks_takeover",
             f"{_CASES}::test_maintenance_postpones_a_claim_and_outlives_a_reboot",
         ),
@@ -269,7 +269,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_FAULTS}::test_terms_only_grow_and_are_unique",
             "simulation/test_changes.py::test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term",
             "simulation/test_changes.py::test_terms_grow_over_a_change_of_the_peer",
-            "unit/agent/test_node_store.py::test_reserved_term_never_decreases",
+            "unit/node/test_node_store.py::test_reserved_term_never_decreases",
             f"{_CASES}::test_crash_at_any_step_of_a_claim_never_reuses_its_term",
         ),
         ("reboot", "power_off", "store_full"),
@@ -280,7 +280,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A gateway's identity is bound to its machine, so a copy starts outside any cluster. Another machine that "
         "proves the same identity raises an alarm, and this gateway does not take over while that machine is running.",
         (
-            "unit/agent/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
+            "unit/node/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
             "unit/heartbeat/test_datagram.py::test_clones_detect_each_other",
             f"{_CLONES}::test_claim_waits_until_the_clone_is_gone",
             f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
@@ -369,10 +369,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A code is valid for minutes, has 95 random bits, and is not invalidated by wrong attempts. An eavesdropper "
         "learns nothing, even with later knowledge of the code.",
         (
-            "unit/peer/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
-            "unit/peer/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
-            "unit/peer/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
-            "unit/peer/test_join.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
+            "unit/membership/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
+            "unit/membership/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
+            "unit/membership/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
+            "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
         ),
         not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
         not_in_chaos="its pair is formed before it begins, and stays one",
@@ -384,9 +384,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "control socket are listed, checked again, and bounded.",
         (
             "web/test_peer.py::test_message_is_relayed_unchanged",
-            "unit/agent/test_control_server.py::test_arguments_are_checked",
-            "unit/agent/test_control_server.py::test_unlisted_user_ids_are_refused",
-            "unit/agent/test_control_server.py::test_rate_is_limited",
+            "unit/node/test_control_server.py::test_arguments_are_checked",
+            "unit/node/test_control_server.py::test_unlisted_user_ids_are_refused",
+            "unit/node/test_control_server.py::test_rate_is_limited",
         ),
         ("kill_web", "freeze_web"),
         not_simulated="the simulator has no web app and no control socket",

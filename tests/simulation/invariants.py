@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.arbiter import REPLY_TIMEOUT_S
-from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
-from flask_hsmx_cluster.decision.passive import ONLY_ARP_REASON
-from flask_hsmx_cluster.heartbeat.worker_clients import GRANT_MARGIN_S
+from flask_hsmx_cluster.core.decision import bounds, events
+from flask_hsmx_cluster.core.decision.arbiter import REPLY_TIMEOUT_S
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
+from flask_hsmx_cluster.core.decision.passive import ONLY_ARP_REASON
+from flask_hsmx_cluster.core.heartbeat.worker_clients import GRANT_MARGIN_S
 
 from .arbiter import VAIN_S, ArbiterWorld
 from .faults import Fault, settle_s

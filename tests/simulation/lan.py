@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.heartbeat.announcements import PortFrames
-from flask_hsmx_cluster.linux.frame_builder import Frames
-from flask_hsmx_cluster.linux.packet_socket import _FILTER, AddressClaim, Frame, HeartbeatFrame, OtherFrame, parse
+from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
+from flask_hsmx_cluster.core.linux.frames import Frames
+from flask_hsmx_cluster.core.linux.packet_socket import _FILTER, AddressClaim, Frame, HeartbeatFrame, OtherFrame, parse
 
 from .kernel import SERVICE_TAG, received, tagged
 

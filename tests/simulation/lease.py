@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
+from flask_hsmx_cluster.core.linux.netlink import KernelAddress
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.linux.address_lease import KernelRefusal
-from flask_hsmx_cluster.linux.netlink import KernelAddress
 
 from .routes import DEVICE, brings_route, on_port
 

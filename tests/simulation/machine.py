@@ -10,24 +10,24 @@ from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Role, Term
-from flask_hsmx_cluster.heartbeat.announcements import Announcer
-from flask_hsmx_cluster.heartbeat.data_freshness import FreshnessTracker
-from flask_hsmx_cluster.heartbeat.datagram import Codec
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime, WatchedPort, run_turn
-from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, reserve_initial_terms, start_conditions
-from flask_hsmx_cluster.heartbeat.status import degraded_since
-from flask_hsmx_cluster.heartbeat.worker_clients import (
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Role, Term
+from flask_hsmx_cluster.core.heartbeat.announcements import Announcer
+from flask_hsmx_cluster.core.heartbeat.data_freshness import FreshnessTracker
+from flask_hsmx_cluster.core.heartbeat.datagram import Codec
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime, WatchedPort, run_turn
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, reserve_initial_terms, start_conditions
+from flask_hsmx_cluster.core.heartbeat.status import degraded_since
+from flask_hsmx_cluster.core.heartbeat.worker_clients import (
     BEFORE_ACTIVE,
     BEFORE_PASSIVE,
     ArbiterClient,
     DatabaseClient,
     ServicesClient,
 )
-from flask_hsmx_cluster.linux.netlink import RTM_DELADDR, RTM_NEWADDR, KernelAddress
-from flask_hsmx_cluster.linux.packet_socket import Frame
+from flask_hsmx_cluster.core.linux.netlink import RTM_DELADDR, RTM_NEWADDR, KernelAddress
+from flask_hsmx_cluster.core.linux.packet_socket import Frame
 
 from .clocks import Clocks
 from .database import Database

@@ -5,9 +5,9 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING
 
-from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.linux.ping import EchoRequest
+from flask_hsmx_cluster.core.heartbeat.reachability import Pinger, Reachability
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.core.linux.ping import EchoRequest
 
 if TYPE_CHECKING:
     from .machine import Machine

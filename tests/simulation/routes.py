@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from functools import cache
 from ipaddress import ip_interface, ip_network
 
-from flask_hsmx_cluster.linux.address_lease import AddressLease, SharedAddress, place_on_port
-from flask_hsmx_cluster.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
-from flask_hsmx_cluster.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, SharedAddress, place_on_port
+from flask_hsmx_cluster.core.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 
 DEVICE = 1
 GUESTS = ip_network("10.0.0.0/24")

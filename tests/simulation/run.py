@@ -12,8 +12,8 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
-from flask_hsmx_cluster.settings.model import LEASE_S
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
+from flask_hsmx_cluster.core.settings.model import LEASE_S
 
 from .arbiter import ArbiterWorld
 from .faults import Fault, draw_faults, inject, settle_s

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.core.rpc.worker_api import SetStage
-from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
 
 if TYPE_CHECKING:
     from .machine import Machine

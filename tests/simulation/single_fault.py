@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from flask_hsmx_cluster.decision import bounds
-from flask_hsmx_cluster.decision.model import ArbiterUse
-from flask_hsmx_cluster.decision.passive import PROBE_INTERVAL_S
+from flask_hsmx_cluster.core.decision import bounds
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.decision.passive import PROBE_INTERVAL_S
 
 from .arbiter import ROUND_TRIP_S
 from .faults import NEEDS_ARBITER, Fault

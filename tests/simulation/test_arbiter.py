@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events, tables
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
+from flask_hsmx_cluster.core.decision import events, tables
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
 
 from .arbiter import ArbiterWorld
 from .world import ALL_PATHS, TIMING, World, active
@@ -417,7 +417,7 @@ def test_arbiter_code_has_no_effect_without_an_arbiter(seed: int, monkeypatch: p
         return lines
 
     with_code = trace()
-    monkeypatch.setattr("flask_hsmx_cluster.decision.core.Arbiter", Inert)
+    monkeypatch.setattr("flask_hsmx_cluster.core.decision.core.Arbiter", Inert)
     assert with_code == trace()
     assert any("Claim(" in line for line in with_code)
 

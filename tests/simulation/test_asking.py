@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import Phase, Timing
+from flask_hsmx_cluster.core.decision.model import Phase, Timing
 
 from .test_clones import hear_clone
 from .world import World, active

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.bounds import Fault, Site, bound
-from flask_hsmx_cluster.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
 
 from .arbiter import ArbiterWorld
 from .test_hard_cases_more import deafen

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import HandoverReason
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import HandoverReason
 
 from .test_data import follow
 from .world import World

@@ -6,9 +6,18 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, MessageType, Path, Role, Start, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import (
+    Cause,
+    CauseKind,
+    HandoverReason,
+    MessageType,
+    Path,
+    Role,
+    Start,
+    Timing,
+)
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import CLONE_TIMEOUT_S
-from flask_hsmx_cluster.decision.model import HandoverReason
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import CLONE_TIMEOUT_S
+from flask_hsmx_cluster.core.decision.model import HandoverReason
 
 from .world import World, active
 

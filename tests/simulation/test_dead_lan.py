@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.health import MIN_FAILOVER_INTERVAL_S
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Timing
 
 from .world import ALL_PATHS, World, active
 

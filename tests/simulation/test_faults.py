@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import HandoverReason, Heartbeat, MessageType, Timing
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Phase
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Phase
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 
 from .kernel import latest_s
 from .machine import MACS, Machine

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Phase
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Phase
 
 from .world import ADDRESS, ALL_PATHS, World, active
 

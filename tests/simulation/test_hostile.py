@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Role, Term
-from flask_hsmx_cluster.heartbeat.datagram import Codec, DropReason, path_tag
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Role, Term
+from flask_hsmx_cluster.core.heartbeat.datagram import Codec, DropReason, path_tag
 
 from .wires import SOCKET_HOLDS
 from .world import ALL_PATHS, PATHS, World, active

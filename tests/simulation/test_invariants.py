@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.active import Active
-from flask_hsmx_cluster.decision.model import ArbiterUse, HandoverReason, Term, Timing
+from flask_hsmx_cluster.core.decision import bounds, events
+from flask_hsmx_cluster.core.decision.active import Active
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, HandoverReason, Term, Timing
 
 from . import invariants
 from .arbiter import ArbiterWorld

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision.bounds import Fault as Stated
-from flask_hsmx_cluster.decision.bounds import Site, bound
-from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S
-from flask_hsmx_cluster.decision.health import MIN_FAILOVER_INTERVAL_S
-from flask_hsmx_cluster.decision.model import NEVER, Timing
-from tests.repeats import thorough_after
+from flask_hsmx_cluster.core.decision.bounds import Fault as Stated
+from flask_hsmx_cluster.core.decision.bounds import Site, bound
+from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
+from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
+from flask_hsmx_cluster.core.decision.model import NEVER, Timing
+from tests.support.repeats import thorough_after
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
 from .test_restart_and_preference import formed

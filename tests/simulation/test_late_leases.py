@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import bounds, events
-from flask_hsmx_cluster.decision.graceful_restart import MAX_RESTART_S
-from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
+from flask_hsmx_cluster.core.decision import bounds, events
+from flask_hsmx_cluster.core.decision.graceful_restart import MAX_RESTART_S
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
 
 from .kernel import latest_s
 from .test_arbiter import formed

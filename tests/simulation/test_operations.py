@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.active import REFERENCE_FAULT_DELAY_S
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason
-from flask_hsmx_cluster.decision.passive import GATE_LEASES
-from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_TIMEOUT_S
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.active import REFERENCE_FAULT_DELAY_S
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason
+from flask_hsmx_cluster.core.decision.passive import GATE_LEASES
+from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
 from .world import ALL_PATHS, World, active
 

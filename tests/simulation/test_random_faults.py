@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import HandoverReason
-from tests.repeats import thorough_after
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import HandoverReason
+from tests.support.repeats import thorough_after
 
 from .world import World, active
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
-from flask_hsmx_cluster.decision.takeover import SERVICES_TIMEOUT_S
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
+from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
 
 from .services import SILENT_LEASES
 from .test_random_faults import MAX_BOTH_S, break_something, heal

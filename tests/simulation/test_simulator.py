@@ -9,7 +9,7 @@ import pytest
 
 from tests.bench.results import Results
 from tests.bench.simulation import measure
-from tests.repeats import thorough_after
+from tests.support.repeats import thorough_after
 
 from . import __main__ as command_line
 from . import hours as hours_module

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import NEVER, Role, Timing
+from flask_hsmx_cluster.core.decision.model import NEVER, Role, Timing
 
 from .test_data import follow, kinds
 from .world import World, active

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.decision.model import Term
+from flask_hsmx_cluster.core.decision.model import Term
 
 from .machine import CLUSTER
 from .world import World, active

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.linux.packet_socket import _FILTER
+from flask_hsmx_cluster.core.linux.packet_socket import _FILTER
 
 from .faults import Fault, inject
 from .kernel import received, tagged

@@ -14,11 +14,11 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Any
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import HandoverReason, Path, Plan, Role, Term, Timing
-from flask_hsmx_cluster.heartbeat.datagram import path_tag
-from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import HandoverReason, Path, Plan, Role, Term, Timing
+from flask_hsmx_cluster.core.heartbeat.datagram import path_tag
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 
 from .database import Replication
 from .lan import Lan

@@ -14,19 +14,19 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.agent.readiness import ReadinessManager
-from flask_hsmx_cluster.agent.state_disk import StateDiskManager
-from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.decision.model import Cause
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.node.agent import Agent
+from flask_hsmx_cluster.core.node.readiness import ReadinessManager
+from flask_hsmx_cluster.core.node.state_disk import StateDiskManager
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.core.rpc.request import arguments_of
-from flask_hsmx_cluster.decision.model import Cause
+from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.preflight import checks
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.settings import checks
 
 LAN_ADDRESS = "10.0.0.100"
 
@@ -421,12 +421,14 @@ def in_memory() -> Iterator[Path]:
 
 def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the checks that need real links pass."""
-    monkeypatch.setattr("flask_hsmx_cluster.peer.invitation.EchoWindow", HeardWindow)
-    monkeypatch.setattr("flask_hsmx_cluster.peer.join.EchoWindow", HeardWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.EchoWindow", HeardWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.membership.join.EchoWindow", HeardWindow)
     monkeypatch.setattr(HeardWindow, "unheard", set())
     monkeypatch.setattr(checks, "reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.preflight.ports.reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.peer.own_facts.host_key", lambda files: "")  # both are this machine
+    monkeypatch.setattr("flask_hsmx_cluster.firewall.port_probes.reachable", lambda route, port: "")
+    monkeypatch.setattr(
+        "flask_hsmx_cluster.membership.introduction.host_key", lambda files: ""
+    )  # both are this machine
 
 
 def deliver(gateway: Gateway) -> str | None:

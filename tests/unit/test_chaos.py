@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from sample_app.lab.measure import Interval
-from tests.chaos.bounds import CONVERGED_WITHIN_S, FAULTS, HARMLESS, bound
-from tests.chaos.faults import INJECTORS
-from tests.chaos.kinds import KINDS
-from tests.chaos.probe import Gaps
-from tests.chaos.record import (
+from tests.tools.chaos.bounds import CONVERGED_WITHIN_S, FAULTS, HARMLESS, bound
+from tests.tools.chaos.faults import INJECTORS
+from tests.tools.chaos.kinds import KINDS
+from tests.tools.chaos.probe import Gaps
+from tests.tools.chaos.record import (
     FAULT,
     HELD,
     LOST,
@@ -33,9 +33,9 @@ from tests.chaos.record import (
     read,
     without,
 )
-from tests.chaos.schedule import Episode, episodes
-from tests.chaos.timeline import draw, draw_run
-from tests.chaos.verdict import highest_terms, judge
+from tests.tools.chaos.schedule import Episode, episodes
+from tests.tools.chaos.timeline import draw, draw_run
+from tests.tools.chaos.verdict import highest_terms, judge
 
 VIRTUAL_IP = "10.0.0.100"
 

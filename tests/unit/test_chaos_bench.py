@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from flask_hsmx_cluster.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from tests.bench import chaos
 from tests.bench.results import Results
-from tests.chaos.bounds import bound
-from tests.chaos.kinds import possible
+from tests.tools.chaos.bounds import bound
+from tests.tools.chaos.kinds import possible
 
 
 def test_each_kind_of_fault_has_its_cases() -> None:

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from tests.chaos.green import episode as episode_module
-from tests.chaos.green.changes import KINDS
-from tests.chaos.green.episode import FULL, Trial
-from tests.chaos.green.report import append_result, read_results, summarise
-from tests.chaos.green.schedule import draw_episodes
-from tests.chaos.green.verdict import (
+from tests.tools.chaos.green import episode as episode_module
+from tests.tools.chaos.green.changes import KINDS
+from tests.tools.chaos.green.episode import FULL, Trial
+from tests.tools.chaos.green.report import append_result, read_results, summarise
+from tests.tools.chaos.green.schedule import draw_episodes
+from tests.tools.chaos.green.verdict import (
     NOT_READY,
     Episode,
     Observation,

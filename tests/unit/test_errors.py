@@ -9,8 +9,8 @@ import urllib.error
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.errors import RequestRefused, cause_of, cause_of_errno
-from flask_hsmx_cluster.sentence import Sentence
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.event_feed import EventFeed
+from flask_hsmx_cluster.core.web.event_feed import EventFeed
 
 
 class Agent:

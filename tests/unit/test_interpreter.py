@@ -17,7 +17,7 @@ def test_a_firmwares_own_modules_are_not_taken_for_pythons(tmp_path: Path) -> No
     shutil.copytree(Path(flask_hsmx_cluster.__file__).parent, installed / "flask_hsmx_cluster")
     firmware.mkdir()
     (firmware / "queue.py").write_text("raise ImportError('the queue at the reception')")
-    start = "import os; from flask_hsmx_cluster.linux.interpreter import module_command as m; c = m('flask_hsmx_cluster.agent')"
+    start = "import os; from flask_hsmx_cluster.core.linux.interpreter import module_command as m; c = m('flask_hsmx_cluster.agent')"
     done = subprocess.run(
         [sys.executable, "-P", "-c", f"{start}; os.execv(c[0], c)"],
         cwd=firmware,

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import logs
-from flask_hsmx_cluster.agent import event_log
-from flask_hsmx_cluster.agent.event_log import AlarmLog
-from flask_hsmx_cluster.decision import reasons
-from flask_hsmx_cluster.decision.model import HandoverReason
+from flask_hsmx_cluster.core import logs
+from flask_hsmx_cluster.core.decision import reasons
+from flask_hsmx_cluster.core.decision.model import HandoverReason
+from flask_hsmx_cluster.core.health import log as event_log
+from flask_hsmx_cluster.core.health.log import AlarmLog
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.logs import RepeatedErrorFilter, Trouble
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.logs import RepeatedErrorFilter, Trouble
-from flask_hsmx_cluster.sentence import Sentence
 
 log = logging.getLogger("flask_hsmx_cluster.test")
 SAYS = """

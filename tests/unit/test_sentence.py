@@ -6,8 +6,8 @@ import json
 import pytest
 
 from flask_hsmx_cluster import models
+from flask_hsmx_cluster.core.i18n.sentence import MAX_DEPTH, MAX_SIZE, Sentence, keys_in, restored, with_keys
 from flask_hsmx_cluster.errors import ChecksFailed, Finding, RequestRefused
-from flask_hsmx_cluster.sentence import MAX_DEPTH, MAX_SIZE, Sentence, keys_in, restored, with_keys
 
 CAUSE = Sentence("%(port)s loses %(share)s %% of its frames", port="100%(port)s", share=20)
 TEXT = Sentence("Not ready: %(why)s.", why=CAUSE)

@@ -7,12 +7,12 @@ from datetime import UTC, datetime
 import pytest
 from jinja2 import Environment, nodes
 
-from flask_hsmx_cluster.sentence import Sentence, joined
-from flask_hsmx_cluster.translations.catalog import Translator, messages
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, joined
+from flask_hsmx_cluster.core.i18n.translations.catalog import Translator, messages
 
-from ..translations import MARKERS, PACKAGE, TRANSLATED, calls, literals, texts
+from ..tools.translations import MARKERS, PACKAGE, TRANSLATED, calls, literals, texts
 
-UPDATE = "Run `python -m tests.translations`, and translate the empty entries."
+UPDATE = "Run `python -m tests.tools.translations`, and translate the empty entries."
 #: The positions of the texts among the arguments.
 SHOWN = {
     "Alarm": (2, 3),

@@ -18,11 +18,11 @@ TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 #: Each dependency is used by one of these, psycopg with two real servers.
 SELECTED = (
     "tests/unit/linux/test_memory_file.py",
-    "tests/unit/agent/test_scheduler.py",
+    "tests/unit/node/test_scheduler.py",
     "tests/unit/linux/test_address_lease.py",
-    "tests/unit/agent/test_node_store.py::test_old_revisions_are_forgotten",
-    "tests/unit/agent/test_node_store.py::test_threads_share_it",
-    "tests/unit/peer/test_pairing.py",
+    "tests/unit/node/test_node_store.py::test_old_revisions_are_forgotten",
+    "tests/unit/node/test_node_store.py::test_threads_share_it",
+    "tests/unit/membership/test_pairing.py",
     "tests/unit/linux/test_packet_socket.py",
     "tests/web/test_hosts.py",
     "tests/web/test_cli.py::test_create",

@@ -13,14 +13,14 @@ from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.agent.control_server import MAX_WAITING
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.i18n.sentence import with_keys
+from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
+from flask_hsmx_cluster.core.settings import model as settings
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import Peer, peers_of, services
 from flask_hsmx_cluster.firewall.rules import rules as rules_for
-from flask_hsmx_cluster.sentence import with_keys
-from flask_hsmx_cluster.settings import model as settings
 from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.status.next_step import next_step
 

@@ -6,7 +6,7 @@ import time
 from dataclasses import replace
 from typing import Any
 
-from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.status import build_status
 from flask_hsmx_cluster.renewal.steps import Baseline, GatewayReport, Kind, Renewal, check_failover, compute_progress

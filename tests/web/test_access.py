@@ -10,7 +10,7 @@ from flask import Flask, abort, redirect
 from flask_wtf import CSRFProtect
 
 from flask_hsmx_cluster.core.web import masks
-from flask_hsmx_cluster.web.access import MAX_FORM
+from flask_hsmx_cluster.core.web.access import MAX_FORM
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import FakeAgent

@@ -11,9 +11,9 @@ from flask import Flask
 
 from flask_hsmx_cluster.cli import agent as cli
 from flask_hsmx_cluster.core.node.api import RestartAgent
+from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import AgentUnavailable
 from flask_hsmx_cluster.startup.loader import JOB, LOADING, RESTARTING
-from flask_hsmx_cluster.values import Json
 
 from .test_cli import run
 

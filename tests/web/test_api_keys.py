@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.settings.model import Settings, to_dict
+from flask_hsmx_cluster.core.settings.model import Settings, to_dict
 from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_own_keys
 
-from ..upgrade.surface import examples
+from ..compatibility.surface import examples
 from .fake_agent import FakeAgent, cluster_settings
 from .test_api import post
 

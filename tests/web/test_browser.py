@@ -13,7 +13,7 @@ from werkzeug.serving import make_server
 
 from flask_hsmx_cluster.core.settings.notify import Target
 
-from ..chromium import CHROMIUM, chromium
+from ..support.chromium import CHROMIUM, chromium
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, following_status, peer_status
 

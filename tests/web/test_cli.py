@@ -14,8 +14,8 @@ from flask import Flask
 from sqlalchemy import create_engine
 
 from flask_hsmx_cluster import Finding, joined, signals
-from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.cli.agent import CONFIG_FD
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 
 from .conftest import PREFIX

@@ -12,10 +12,10 @@ from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import Column, Computed, ForeignKey, Integer, MetaData, String, Table, create_engine
 
 from flask_hsmx_cluster import ConfigError, HSMXCluster, Local, Shared
-from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.extension import agent_config
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent

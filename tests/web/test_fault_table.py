@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.alarm_causes import fold
+from flask_hsmx_cluster.status.alarm_causes import fold
 from flask_hsmx_cluster.status.next_step import next_step
 
-from ..fault_table import RECORDINGS, Row, read_rows
+from ..support.fault_table import RECORDINGS, Row, read_rows
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .test_status_page import find_texts, primary_buttons

@@ -12,7 +12,7 @@ from flask import Flask
 from flask.testing import FlaskClient
 from sqlalchemy.exc import InternalError
 
-from flask_hsmx_cluster.replication.host_app import host_database
+from flask_hsmx_cluster.replication.scope.host_app import host_database
 from sample_app.firmware import create_app, network
 from sample_app.firmware.models import db
 from sample_app.firmware.navigation import NAVIGATION

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 import flask_hsmx_cluster
-from flask_hsmx_cluster import features, user
+from flask_hsmx_cluster import features
 from flask_hsmx_cluster.core.health.titles import EVENT_TITLES
 from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
 from flask_hsmx_cluster.rehearsal import text as rehearsal_text

@@ -14,14 +14,14 @@ from flask_sqlalchemy import SQLAlchemy
 from jinja2 import DictLoader
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
-from .test_refusal import make_passive, refused, write_through_an_engine
+from .test_refused_write import make_passive, refused, write_through_an_engine
 
 # What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

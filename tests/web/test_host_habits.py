@@ -26,7 +26,7 @@ from .test_access import blueprint_rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import answers_the_peer
-from .test_refusal import write_through_an_engine
+from .test_refused_write import write_through_an_engine
 
 READERS = {
     "data": lambda: request.data,

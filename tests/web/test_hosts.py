@@ -17,10 +17,10 @@ from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import make_url
 
 from flask_hsmx_cluster import ConfigError
-from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.extension import agent_config
-from flask_hsmx_cluster.replication.host_app import host_database
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope.host_app import host_database
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.peer import cli as membership_cli
+from flask_hsmx_cluster.membership import cli as membership_cli
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent

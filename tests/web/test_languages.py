@@ -3,12 +3,12 @@
 import pytest
 from flask import request
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.translate import ZONE_COOKIE, format_time, gettext, moment
+from flask_hsmx_cluster.core.i18n.translations.catalog import Translator
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.sentence import Sentence
-from flask_hsmx_cluster.translate import ZONE_COOKIE, format_time, gettext, moment
-from flask_hsmx_cluster.translations.catalog import Translator
 
-from ..translations import TRANSLATED
+from ..tools.translations import TRANSLATED
 from .conftest import PREFIX
 
 ALARM = Sentence("Heartbeats from %(peer)s have stopped", peer="gateway-b")

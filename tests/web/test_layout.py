@@ -15,7 +15,7 @@ import flask_hsmx_cluster
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .scenes import pages, quarantine
-from .test_refusal import host, make_passive, refused
+from .test_refused_write import host, make_passive, refused
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent

@@ -12,9 +12,9 @@ import pytest
 from click.testing import Result
 from flask import Flask
 
+from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication.migration import cli
-from flask_hsmx_cluster.values import Json
 
 from .test_cli import run
 

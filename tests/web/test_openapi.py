@@ -13,9 +13,9 @@ from flask import Flask
 from hypothesis import HealthCheck, Phase, given, settings
 from hypothesis.errors import Unsatisfiable
 
-from flask_hsmx_cluster import values
-from flask_hsmx_cluster.agent import control_server
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core import values
+from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.rpc.request import Argument, ControlRequest
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.firewall.manager import _parse_peer_addresses as named_peers

@@ -9,7 +9,7 @@ import pytest
 from flask import Flask
 from flask.testing import FlaskClient
 
-from flask_hsmx_cluster.decision.bounds import Fault
+from flask_hsmx_cluster.core.decision.bounds import Fault
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent

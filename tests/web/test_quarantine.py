@@ -13,7 +13,7 @@ from flask import Flask
 
 from flask_hsmx_cluster.control import error_from_dict
 from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication.quarantine.filter import CHANGED_ON_BOTH
+from flask_hsmx_cluster.replication.storage.quarantine_filter import CHANGED_ON_BOTH
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, kept_row

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.rehearsal import cli
 
 from ..unit.conftest import world  # noqa: F401

@@ -11,7 +11,7 @@ from jinja2 import FileSystemLoader
 
 import flask_hsmx_cluster
 
-from ..upgrade.installation import releases, take_out
+from ..compatibility.installation import releases, take_out
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .scenes import SCENES, pages

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.web import handover, reached_address
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.status import rest as status_rest
-from flask_hsmx_cluster.web import handover, reached_address
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, cluster_settings, proof, unready

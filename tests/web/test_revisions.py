@@ -13,7 +13,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import signals
-from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
 from flask_hsmx_cluster.firewall.named_ports import Need, PortReference
@@ -387,7 +387,7 @@ def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
     client: Any, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dnsmasq = PortReference("dnsmasq --interface", Need.ADDRESS, frozenset({"lan0"}))
-    monkeypatch.setattr("flask_hsmx_cluster.networks.manager.read_references", lambda: [dnsmasq])
+    monkeypatch.setattr("flask_hsmx_cluster.network.manager.read_references", lambda: [dnsmasq])
     page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
     assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"
     assert not world.a.service.settings()["settings"]["virtual_ips"][0].get("virtual_mac")

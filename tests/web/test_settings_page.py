@@ -13,8 +13,8 @@ import pytest
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
-from flask_hsmx_cluster.text import status as words
-from flask_hsmx_cluster.web.diagram import draw_diagram
+from flask_hsmx_cluster.status import text as words
+from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port

@@ -14,12 +14,12 @@ from flask import Flask
 
 from flask_hsmx_cluster import RequestRefused
 from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
+from flask_hsmx_cluster.core.web import handover, live
+from flask_hsmx_cluster.core.web.navigation import topic_url
+from flask_hsmx_cluster.core.web.page import show_message
+from flask_hsmx_cluster.status import text as status_text
 from flask_hsmx_cluster.status import web as views
-from flask_hsmx_cluster.text import status as status_text
-from flask_hsmx_cluster.web import handover, live
-from flask_hsmx_cluster.web.diagram import draw_diagram
-from flask_hsmx_cluster.web.navigation import topic_url
-from flask_hsmx_cluster.web.page import show_message
+from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, peer_status

@@ -20,12 +20,12 @@ from psycopg.errors import ReadOnlySqlTransaction
 from sqlalchemy.exc import InternalError, OperationalError
 
 from flask_hsmx_cluster import failover_requested
-from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.cli import agent as agent_cli
 from flask_hsmx_cluster.cli import console
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
-from flask_hsmx_cluster.replication.prepare import Removal
+from flask_hsmx_cluster.replication.prepare.prepare import Removal
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
 from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
 

@@ -23,8 +23,8 @@ import click
 from flask.cli import AppGroup, with_appcontext
 
 from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
-from ...logs import logs_to_journal
 from ..i18n.formats import escape_controls
+from ..logs import logs_to_journal
 from ..rpc.request import ControlRequest, Reply
 from ..web.state import state
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
-from ...values import named, one_of
+from ..values import named, one_of
 
 
 @named("Event")

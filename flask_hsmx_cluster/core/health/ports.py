@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
-from ...values import named
+from ..values import named
 
 
 @named("Port")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from ...readiness import Proof
+from .proofs import Proof
 from .status import (
     AdvertisementStatus,
     AlarmStatus,

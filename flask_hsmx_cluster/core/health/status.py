@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Literal, NotRequired, ParamSpec, TypedDict, TypeVar, get_args
 
-from ...values import named
 from ..rpc.dispatch import mark
+from ..values import named
 
 Content = TypeVar("Content")
 _Parameters = ParamSpec("_Parameters")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from ...translate import gettext as _
 from ..i18n.formats import format_milliseconds, join_with_and, strip_prefix_length
+from ..i18n.translate import gettext as _
 from .status import ActiveStatus, FailoverResult, Status
 
 Kind = Literal["ok", "warn", "bad", "info", "plain"]

@@ -1,6 +1,6 @@
 """The titles under which the history lists events and alarms. A feature adds its own in its ``titles.py``."""
 
-from ...sentence import Sentence
+from ..i18n.sentence import Sentence
 
 #: By the kind of the event.
 EVENT_TITLES = {

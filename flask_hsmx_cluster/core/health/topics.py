@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ...sentence import Sentence
+from ..i18n.sentence import Sentence
 
 #: All topics by name. Declarations add themselves.
 TOPICS: dict[str, Topic] = {}

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from markupsafe import Markup, escape
 
-from ...translate import gettext as _
-from ...translate import ngettext, number
+from .translate import gettext as _
+from .translate import ngettext, number
 
 #: Control characters, line separators, bidirectional controls and lone surrogates.
 _UNSAFE = re.compile("[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")

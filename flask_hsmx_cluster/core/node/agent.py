@@ -5,23 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
-from ...agent.cluster import Cluster
-from ...agent.config import AgentConfig
-from ...agent.health_checks import HealthChecks
-from ...agent.manager import Manager
-from ...agent.readiness import ReadinessManager
-from ...agent.state_disk import StateDiskManager
-from ...agent.store.store import NodeStore
-from ...heartbeat.interface import HeartbeatService
-from ...interfaces.own_addresses import AddressSetter
-from ...peer import http_client
-from ...peer.rpc import PeerRPC
+from ..agent_config import AgentConfig
 from ..health.status import JobStatus
+from ..heartbeat.interface import HeartbeatService
+from ..rpc import http_client
 from ..rpc.dispatch import Dispatcher
 from ..rpc.request import ControlRequest
+from ..store.store import NodeStore
+from .cluster import Cluster
 from .failover import FailoverManager
 from .handlers import NodeHandlers
+from .health_checks import HealthChecks
+from .manager import Manager
 from .membership import MembershipManager
+from .own_addresses import AddressSetter
+from .peer import PeerRPC
+from .readiness import ReadinessManager
+from .state_disk import StateDiskManager
 from .status import StatusReporter
 
 Part = TypeVar("Part")

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, TypedDict
 
-from ...decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
-from ...readiness import Evidence
-from ...values import Constraint, between, max_length
+from ..decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from ..health.events import EventJson
 from ..health.ports import PortJson
+from ..health.proofs import Evidence
 from ..health.status import MAX_GATEWAYS, FailoverResult, Status
 from ..rpc.client import MAX_LINE
 from ..rpc.request import Arguments, ControlRequest, PeerRequest
 from ..rpc.schema import Description
+from ..values import Constraint, between, max_length
 
 #: Longest maintenance, s.
 MAX_MAINTENANCE_S = 24 * 3600

@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from ... import user
-from ...agent.cluster import Cluster
-from ...agent.manager import DORMANT_S, Manager
-from ...agent.peer_maintenance import PeerMaintenance
-from ...agent.readiness import ReadinessManager
-from ...agent.scheduler import Periodic
-from ...agent.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
-from ...heartbeat.interface import HeartbeatService
-from ...linux.clock import Moment
-from ...peer.rpc import PeerRPC
-from ...sentence import Sentence, joined
 from ..health.status import FailoverResult
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence, joined
+from ..linux.clock import Moment
+from ..rpc import user
 from ..rpc.dispatch import handles
+from ..store.store import NodeStore
 from . import api
+from .cluster import Cluster
+from .manager import DORMANT_S, Manager
+from .peer import PeerRPC
+from .peer_maintenance import PeerMaintenance
+from .readiness import ReadinessManager
+from .scheduler import Periodic
 
 FAILBACK_JOB = "preferred gateway"
 FAILBACK_INTERVAL_S = 5.0

@@ -5,13 +5,13 @@ from __future__ import annotations
 import base64
 from collections.abc import Callable
 
-from ...agent.store.store import NodeStore
 from ...errors import RequestRefused
-from ...heartbeat.interface import HeartbeatService
-from ...peer.rpc import PeerRPC
-from ...sentence import Sentence
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence
 from ..rpc.dispatch import handles
+from ..store.store import NodeStore
 from . import api
+from .peer import PeerRPC
 
 #: Characters of one list of events; JSON may need twice as much.
 MAX_EVENTS_SIZE = 200_000

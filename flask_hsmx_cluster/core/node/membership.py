@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 
-from ...agent.cluster import Cluster
-from ...agent.manager import Manager
-from ...agent.scheduler import Periodic
-from ...agent.store.store import NodeStore
-from ...alarms import Alarm
 from ...errors import ClusterError, Replaced
-from ...heartbeat.interface import HeartbeatService
-from ...linux.clock import boot_time_s
-from ...sentence import Sentence, joined
+from ..health.alarms import Alarm
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence, joined
+from ..linux.clock import boot_time_s
+from ..store.store import NodeStore
+from .cluster import Cluster
+from .manager import Manager
+from .scheduler import Periodic
 
 APPLY_INTERVAL_S = 5.0
 RETRIED = Sentence("The agent retries automatically every few seconds.")

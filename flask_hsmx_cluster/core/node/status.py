@@ -6,27 +6,27 @@ import copy
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ...agent.active_gateway import ActiveGateway
-from ...agent.config import AgentConfig
-from ...agent.event_log import AlarmLog
-from ...agent.manager import Manager
-from ...agent.peer_maintenance import PeerMaintenance
-from ...agent.readiness import ReadinessManager
-from ...agent.scheduler import Periodic
-from ...agent.store.store import NodeStore
-from ...alarms import CauseFilter
-from ...heartbeat.interface import HeartbeatService
-from ...heartbeat.proofs import no_peer
-from ...linux.clock import boot_time_s
-from ...peer.rpc import PeerRPC
-from ...sentence import Sentence
 from ...version import PROTOCOL, __version__
+from ..agent_config import AgentConfig
+from ..health.alarms import CauseFilter
+from ..health.log import AlarmLog
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import SECTIONS, AlarmStatus, Content, JobStatus, NodeStatus, PeerStatus, Section, Status
+from ..heartbeat.interface import HeartbeatService
+from ..heartbeat.proofs import no_peer
+from ..i18n.sentence import Sentence
+from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, handles, marked_methods
+from ..store.store import NodeStore
 from . import api
+from .active_gateway import ActiveGateway
 from .failover import maintenance_left_s
+from .manager import Manager
 from .membership import MembershipManager
+from .peer import PeerRPC
+from .peer_maintenance import PeerMaintenance
+from .readiness import ReadinessManager
+from .scheduler import Periodic
 
 LOG_INTERVAL_S = 5.0
 

@@ -17,7 +17,6 @@ import socket
 from pathlib import Path
 from typing import Any
 
-from ... import user
 from ...errors import (
     AgentUnavailable,
     ChecksFailed,
@@ -32,7 +31,8 @@ from ...errors import (
     RequestRefused,
     cause_of,
 )
-from ...sentence import Sentence, restored
+from ..i18n.sentence import Sentence, restored
+from . import user
 from .request import VERBS, ControlRequest, Reply, unchecked_reply
 
 #: Longest request or answer, bytes: it holds a message between the gateways in base64.

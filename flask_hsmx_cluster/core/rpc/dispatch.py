@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, NamedTuple, ParamSpec, TypeVar
 
 from ...errors import RequestRefused
-from ...sentence import Sentence
+from ..i18n.sentence import Sentence
 from .request import Reply, Request
 
 _Parameters = ParamSpec("_Parameters")

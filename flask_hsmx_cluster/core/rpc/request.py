@@ -30,10 +30,10 @@ from typing import (
     get_type_hints,
 )
 
-from ... import values
 from ...errors import RequestRefused
-from ...sentence import Sentence
-from ...values import Json
+from .. import values
+from ..i18n.sentence import Sentence
+from ..values import Json
 from .schema import Schema, argument_schema
 
 Reply = TypeVar("Reply")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, NotRequired, TypedDict
 
-from ...values import Json, named, read
+from ..values import Json, named, read
 
 
 class NodeJson(TypedDict):

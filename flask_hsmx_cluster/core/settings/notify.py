@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Final
 from urllib.parse import SplitResult, urlsplit
 
-from ...values import Count, max_length, printable, read, write
+from ..values import Count, max_length, printable, read, write
 from .json_form import TargetJson
 
 KEY: Final = "notify"

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Annotated, Final
 
 from ...errors import ConfigError
-from ...values import printable, read
+from ..values import printable, read
 
 KEY: Final = "pppoe"
 MAX_CONNECTIONS = 16

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import Any
 
-from ...values import Json
 from ..rpc.request import ControlRequest, Reply
+from ..values import Json
 
 _MASKS: defaultdict[str, list[Callable[[Any], Any]]] = defaultdict(list)
 

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 from typing import Any, TypeVar
 
 from ...errors import RequestRefused
-from ...values import Json
 from ..rpc.request import Request, WebRequest
+from ..values import Json
 
 _Request = TypeVar("_Request", bound=Request[Any])
 _WebRequest = TypeVar("_WebRequest", bound=WebRequest[Any])

@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar
 
 from flask import current_app, has_request_context
 
-from ... import signals, user
+from ... import signals
 from ...errors import ConfigError
-from ...event_feed import EventFeed
+from ..rpc import user
 from ..rpc.client import ControlClient
 from ..rpc.request import VERBS, ControlRequest, Reply, unchecked_reply
+from .event_feed import EventFeed
 
 if TYPE_CHECKING:
-    from ...agent.config import AgentConfig
+    from ..agent_config import AgentConfig
 
 #: The permission that a request needs.
 Action = Literal["view", "administer"]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from ...core.rpc.request import ControlRequest
-from ...values import matches
-from .config import TICKET_PATTERN, Mode
+from ...core.values import matches
+from ..storage.migration_config import TICKET_PATTERN, Mode
 
 Step = Literal["begin", "renew", "close", "publish", "end"]
 

@@ -17,12 +17,12 @@ from typing import Final, TypedDict, Unpack
 import click
 
 from ...core.cli.base import Output, Section, command, echo, send
+from ...core.linux.clock import boot_time_s
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
-from ...linux.clock import boot_time_s
 from ..api import STATUS, FollowStatus
+from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
-from .config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 
 #: How long a refused failover is requested again, s. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0

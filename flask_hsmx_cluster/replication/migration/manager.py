@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from ...agent.cluster import Cluster
-from ...agent.manager import Manager
-from ...agent.store.store import NodeStore
+from ...core.i18n.sentence import Sentence
+from ...core.node.cluster import Cluster
+from ...core.node.manager import Manager
+from ...core.node.peer import PeerRPC
 from ...core.rpc.dispatch import UnknownRequest, handles
+from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
-from ...peer.rpc import PeerRPC
-from ...sentence import Sentence
 from ..peer_api import GetPeerForkPoint, PeerForkPoint
 from ..process import ReplicatorProcess
+from ..storage.migration_config import Mode
 from ..worker_api import GetReport, StartChecks
 from . import api, peer_api, worker_api
-from .config import Mode
 
 
 class MigrationManager(Manager):

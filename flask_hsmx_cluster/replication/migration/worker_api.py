@@ -6,8 +6,8 @@ from typing import Final, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest
 from ..peer_api import PeerForkPoint
+from ..storage.migration_config import Mode
 from .api import Outcome
-from .config import Mode
 
 #: The replicator may quarantine rows before a migration, and publishes every table after it, s.
 STEP_TIMEOUT_S: Final = 60.0

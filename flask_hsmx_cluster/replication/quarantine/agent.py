@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ...core.node.agent import Agent
-from ..differences import DifferenceMonitor
+from ..checks.differences import DifferenceMonitor
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
 from .archive_requests import ArchiveHandlers

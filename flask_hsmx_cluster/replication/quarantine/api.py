@@ -5,13 +5,24 @@ from __future__ import annotations
 from typing import Annotated, Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from ...core.health.topics import Topic
+from ...core.i18n.sentence import Sentence
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
 from ...core.rpc.schema import Description
-from ...sentence import Sentence
-from ...values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
+from ...core.values import NOT_EMPTY, between, keeps_unknown_keys, max_length, named
 from ..api import Comparison
-from .archive_info import Archive
-from .filter import MAX_IDS, BatchId, Filter, Name, Number, Operation, State, StateName, ValueField, Values
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import (
+    MAX_IDS,
+    BatchId,
+    Filter,
+    Name,
+    Number,
+    Operation,
+    State,
+    StateName,
+    ValueField,
+    Values,
+)
 
 #: Most rows in one reply.
 MAX_ROWS = 200

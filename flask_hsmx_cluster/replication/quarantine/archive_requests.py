@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from ...agent.cluster import Cluster
-from ...agent.store.store import NodeStore
+from ...core.i18n.sentence import Sentence
+from ...core.node.cluster import Cluster
 from ...core.rpc.dispatch import handles
-from ...sentence import Sentence
+from ...core.store.store import NodeStore
+from ..storage.archive_info import Archive
 from . import api, peer_api, worker_api
-from .archive_info import Archive
 from .router import Router
 
 

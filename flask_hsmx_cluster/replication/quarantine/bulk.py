@@ -13,14 +13,14 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, NotRequired, Protocol
 
+from ...core.decision.events import Severity
+from ...core.i18n.sentence import Sentence, joined
 from ...core.rpc.request import Reply, WorkerRequest
-from ...decision.events import Severity
 from ...errors import ClusterError, RequestRefused
-from ...sentence import Sentence, joined
+from ..storage.quarantine_filter import Filter, Selection
 from ..task import BackgroundTask
 from . import worker_api
 from .api import TRANSITIONS, Action, BulkState, ConflictCount
-from .filter import Filter, Selection
 from .worker_api import ReapplyResults, Worker
 
 #: Batch sizes for marking rows and for reapplying them. A batch grows to the end of its last transaction.

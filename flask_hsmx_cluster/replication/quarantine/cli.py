@@ -10,16 +10,16 @@ import click
 
 from ...core.cli.base import Function, Output, Section, command, echo, send, subcommand, wants_json
 from ...core.cli.options import int_range
+from ...core.i18n.translate import format_time
 from ...core.node.api import GetStatus
 from ...errors import DataConflict, RequestRefused
 from ...settings.api import GetSettings
-from ...translate import format_time
 from ..api import STATUS, ComparisonResult, RepairSummary
+from ..checks.verdict import overall_verdict, table_verdict
 from ..cli import database
-from ..verdict import overall_verdict, table_verdict
+from ..storage.quarantine_filter import ROW_STATES, Filter
 from . import api, text
 from .export import export_lines
-from .filter import ROW_STATES, Filter
 
 #: Polling interval for a comparison or a bulk job, s.
 POLL_INTERVAL_S = 0.5

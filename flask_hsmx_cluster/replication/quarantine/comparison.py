@@ -5,19 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from ... import user, values
-from ...agent.cluster import Cluster
-from ...agent.manager import Manager
-from ...agent.scheduler import Periodic
-from ...agent.store.store import NodeStore
-from ...alarms import Alarm
+from ...core import values
+from ...core.health.alarms import Alarm
+from ...core.health.proofs import Proof
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.cluster import Cluster
+from ...core.node.manager import Manager
+from ...core.node.scheduler import Periodic
+from ...core.rpc import user
 from ...core.rpc.dispatch import handles
-from ...linux.clock import boot_time_s
-from ...readiness import Proof
-from ...sentence import Sentence
+from ...core.store.store import NodeStore
 from .. import worker_api
 from ..api import Comparison, ComparisonMode, DatabaseReport
-from ..differences import DifferenceMonitor
+from ..checks.differences import DifferenceMonitor
 from ..events import events_between
 from ..process import ReplicatorProcess
 from . import api, peer_api

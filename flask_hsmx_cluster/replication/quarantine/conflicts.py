@@ -9,9 +9,9 @@ from typing import Final, Literal
 
 import psycopg
 
+from ...core.i18n.sentence import Sentence
 from ...errors import DataConflict, Values
-from ...sentence import Sentence
-from .filter import CHANGED_ON_BOTH
+from ..storage.quarantine_filter import CHANGED_ON_BOTH
 from .source import Change
 
 Kind = Literal["changed", "exists", "order", "gone", "unique", "reference", "rule", "trigger", "database", "schema"]

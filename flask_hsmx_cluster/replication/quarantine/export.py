@@ -13,8 +13,8 @@ from typing import Protocol
 from ...core.i18n.formats import escape_controls
 from ...core.rpc.request import ControlRequest, Reply
 from ...errors import ClusterError
+from ..storage.quarantine_filter import VALUE_FIELDS, Filter, ValueField
 from .api import Change, ChangeList, GetValue, ListChanges
-from .filter import VALUE_FIELDS, Filter, ValueField
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (

@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ..secret_columns import is_secret
+from ..scope.secret_columns import is_secret
+from ..storage.quarantine_filter import Values
 from .api import Change
-from .filter import Values
 
 if TYPE_CHECKING:  # the agent and the web app do not load psycopg
-    from ..catalog import SharedTable
+    from ..postgres.catalog import SharedTable
 
 #: Characters of a label.
 MAX_LABEL_LENGTH = 80

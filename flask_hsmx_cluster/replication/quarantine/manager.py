@@ -6,24 +6,24 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
-from ... import values
-from ...agent.cluster import Cluster
-from ...agent.manager import Manager
-from ...agent.scheduler import Periodic
-from ...agent.store.store import NodeStore
-from ...alarms import Alarm
+from ...core import values
+from ...core.health.alarms import Alarm
 from ...core.health.status import Status
+from ...core.i18n.sentence import Sentence
+from ...core.node.cluster import Cluster
+from ...core.node.manager import Manager
+from ...core.node.peer import PeerRPC, UnreadableReply
+from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...core.rpc.request import unchecked_reply
+from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
-from ...peer.rpc import PeerRPC, UnreadableReply
-from ...sentence import Sentence
 from ..api import STATUS, DatabaseReport, QuarantineCount
-from ..differences import DifferenceMonitor
+from ..checks.differences import DifferenceMonitor
 from ..process import ReplicatorProcess
+from ..storage.quarantine_filter import RETENTION_DAYS, Filter
 from . import api, peer_api, worker_api
 from .bulk import BulkJob, bulk_event
-from .filter import RETENTION_DAYS, Filter
 from .label import format_change_name
 from .reapply_requests import ReapplyClient
 from .router import Router

@@ -11,10 +11,10 @@ from typing import Final, TypeVar
 
 from ...core.health.events import EventJson
 from ...core.health.status import Status
-from ...sentence import Sentence
+from ...core.i18n.sentence import Sentence
 from ..api import STATUS, Comparison
+from ..storage.quarantine_filter import VALUE_FIELDS
 from .api import BulkState, Change, ChangePage, ValuePart
-from .filter import VALUE_FIELDS
 from .label import format_change_name
 
 Event = TypeVar("Event", bound=EventJson)

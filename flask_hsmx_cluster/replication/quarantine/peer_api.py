@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from typing import Annotated, Final, NotRequired, TypedDict
 
 from ...core.rpc.request import Arguments, PeerRequest
-from ...values import NOT_EMPTY, keeps_unknown_keys, max_length
+from ...core.values import NOT_EMPTY, keeps_unknown_keys, max_length
 from ..api import Comparison
-from ..differences import Findings
+from ..checks.differences import Findings
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import MAX_IDS, BatchId, Ids, Name, Number, Selection, StateName, ValueField
 from .api import Action, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
-from .archive_info import Archive
-from .filter import MAX_IDS, BatchId, Ids, Name, Number, Selection, StateName, ValueField
 from .worker_api import ReapplyProgress, ReapplyResults
 
 #: Timeout of a request that involves the peer's database, s.

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import ChainMap, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
+from ...core.i18n.sentence import Sentence
 from ...errors import Values
-from ...sentence import Sentence
-from ..catalog import Name
-from ..owner_rights import Owners
+from ..postgres.catalog import Name
+from ..postgres.owner_rights import Owners
 from . import label
 from .conflicts import Conflict, Consent, Kind, has_values
 from .source import Change

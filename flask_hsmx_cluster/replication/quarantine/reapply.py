@@ -13,13 +13,13 @@ from typing import Final
 
 import psycopg
 
+from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, DataConflict, RequestRefused
-from ...sentence import Sentence
-from .. import owner_rights
-from ..catalog import Name, TableSpec, describe
-from ..connections import failures
-from ..owner_rights import Owner, Owners
-from ..scope import Scope
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, TableSpec, describe
+from ..postgres.connections import failures
+from ..postgres.owner_rights import Owner, Owners
+from ..scope.scope import Scope
 from .conflicts import Conflict, Consent, is_transient
 from .plan import Plan, make_conflict, target_of
 from .receipts import Receipts

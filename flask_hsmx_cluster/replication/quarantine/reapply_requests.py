@@ -6,12 +6,12 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from ...agent.cluster import Cluster
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.node.cluster import Cluster
+from ...core.node.peer import UnreadableReply
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
-from ...linux.clock import boot_time_s
-from ...peer.rpc import UnreadableReply
-from ...sentence import Sentence
 from . import peer_api, worker_api
 from .bulk import PAUSE_S, no_result_error
 from .router import Router

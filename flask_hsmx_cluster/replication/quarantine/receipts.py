@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ..connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_one
 
 _LIST: Final = "SELECT name, last_value FROM hsmx_cluster.sequence_position WHERE starts_with(name, %s)"
 _ADD: Final = "INSERT INTO hsmx_cluster.sequence_position SELECT * FROM unnest(%s::text[], %s::bigint[])"

@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 
 from psycopg import sql
 
-from ..catalog import SharedTable
-from ..connections import Connection
-from ..row_sql import listed
-from ..scope import Scope
+from ..postgres.catalog import SharedTable
+from ..postgres.connections import Connection
+from ..postgres.row_sql import listed
+from ..scope.scope import Scope
 
 _TRIGGERS: Final = """
 SELECT t.oid, tgenabled::text, tgdeferrable, tgfoid, tgisinternal, proname::text,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import NoReturn
 
-from ...agent.cluster import Cluster
+from ...core.i18n.sentence import Sentence
+from ...core.node.cluster import Cluster
+from ...core.node.peer import PeerRPC
 from ...core.rpc.dispatch import mark
 from ...core.rpc.request import PeerRequest, Reply
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
-from ...peer.rpc import PeerRPC
-from ...sentence import Sentence
 from ..process import ReplicatorProcess
 from . import api
 

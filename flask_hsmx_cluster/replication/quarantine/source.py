@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
-from ...sentence import Sentence
-from ..connections import Connection, fetch_one
-from .filter import FOUND_BY_COMPARISON, Operation, State
-from .store import NEW_KEY
+from ..postgres.connections import Connection, fetch_one
+from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
+from ..storage.quarantine_store import NEW_KEY
 from .transactions import members_query
 
 #: Changes, and their stored bytes, that are held in memory at once.

@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 from psycopg import pq, sql
 
 from ...errors import Values
-from .. import search_path
-from ..catalog import SharedTable
-from ..connections import Connection
-from ..owner_rights import Owner
-from ..row_sql import json_object, listed, text
-from ..scope import TableScope
+from ..postgres import search_path
+from ..postgres.catalog import SharedTable
+from ..postgres.connections import Connection
+from ..postgres.owner_rights import Owner
+from ..postgres.row_sql import json_object, listed, text
+from ..scope.scope import TableScope
 
 #: Pairs of column and value that find a row. In a table without a key they are the whole row.
 Key = tuple[tuple[str, str | None], ...]

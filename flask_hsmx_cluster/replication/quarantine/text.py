@@ -6,14 +6,14 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 from ...core.i18n.formats import escape_controls, format_duration, format_size
+from ...core.i18n.translate import format_time, ngettext, number
+from ...core.i18n.translate import gettext as _
 from ...errors import DataConflict
-from ...translate import format_time, ngettext, number
-from ...translate import gettext as _
 from ..api import Comparison, RepairSummary, TableComparison
-from ..verdict import Verdict
+from ..checks.verdict import Verdict
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES, Values
 from .api import Action, BulkState, Change, ChangePage, Reapplied
-from .archive_info import Archive
-from .filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES, Values
 from .label import format_change_name
 
 #: Longest value shown in a table, characters.

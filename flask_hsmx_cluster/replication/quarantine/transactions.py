@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from ...sentence import Sentence
-from ..connections import Connection, failures, fetch_one
-from ..names import SCHEMA
-from .filter import RETENTION_DAYS, Filter, State
-from .store import NEW_KEY, TRANSACTION, build_condition
+from ...core.i18n.sentence import Sentence
+from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.names import SCHEMA
+from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
+from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition
 
 #: Rows that one statement of :func:`expire` touches.
 EXPIRE_ROWS: Final = 20_000

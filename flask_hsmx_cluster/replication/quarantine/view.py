@@ -9,19 +9,20 @@ from dataclasses import replace
 from datetime import tzinfo
 from typing import Final
 
+from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
-from ...sentence import Sentence
-from ..catalog import Name, SharedTable, TableSpec, describe
 from ..config import ReplicatorConfig
-from ..connections import Connection, failures, fetch_one
-from ..names import SCHEMA
-from ..scope import Scope
-from . import archived_copies, label, store, transactions, worker_api
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe
+from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.names import SCHEMA
+from ..scope.scope import Scope
+from ..storage import archived_copies, quarantine_store
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter
+from ..storage.quarantine_store import QuarantinedRow
+from . import label, transactions, worker_api
 from .api import ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
-from .archive_info import Archive
-from .filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter
-from .store import QuarantinedRow
 
 #: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
 PAGE_BYTES: Final = 120_000
@@ -78,28 +79,28 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     return _CountedList(
         after=next_after,
         rows=changes,
-        total=store.count_rows(own, only),
+        total=quarantine_store.count_rows(own, only),
         affected=transactions.count_changes(own, only),
-        waiting=store.count_waiting(own),
+        waiting=quarantine_store.count_waiting(own),
         tables=[{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))],
         batches=[
             {"batch": batch, "kept_at": kept_at.isoformat(), "rows": count}
             for batch, kept_at, count in own.execute(_BATCHES, (only.state, only.state))
         ],
-        newest=store.read_newest_id(own),
+        newest=quarantine_store.read_newest_id(own),
     )
 
 
 def _read_entries(
     own: Connection, only: Filter, max_length: int
-) -> Generator[tuple[QuarantinedRow, store.Group | None], None, None]:
+) -> Generator[tuple[QuarantinedRow, quarantine_store.Group | None], None, None]:
     """Yield the changes of a list, each with its group if the list is grouped."""
     if not only.grouped:
-        with closing(store.stream_rows(own, only, max_length)) as rows:
+        with closing(quarantine_store.stream_rows(own, only, max_length)) as rows:
             yield from ((row, None) for row in rows)
         return
-    for group in store.list_groups(own, only):
-        if row := store.read_row(own, group.first, max_length):
+    for group in quarantine_store.list_groups(own, only):
+        if row := quarantine_store.read_row(own, group.first, max_length):
             yield row, group
 
 
@@ -124,7 +125,7 @@ class Labels:
         declared = self._scope.find(*name)
         versions = [row.old_row, row.new_row]
         if row.key and not any(versions):
-            versions = [store.read_last_values(self._own, name, row.key, label.MAX_LABEL_LENGTH + 1)]
+            versions = [quarantine_store.read_last_values(self._own, name, row.key, label.MAX_LABEL_LENGTH + 1)]
         columns = declared.label if declared else ()
         return replace(row, label=label.choose_label(columns, self._tables[name], row.key, versions))
 
@@ -204,7 +205,7 @@ class QuarantineView:
     @handles(worker_api.WorkerGetChange)
     def get_change(self, request: worker_api.WorkerGetChange) -> Change:
         own = self._connection()
-        row = store.read_row(own, request.row_id, DETAIL_VALUE_BYTES + 1)
+        row = quarantine_store.read_row(own, request.row_id, DETAIL_VALUE_BYTES + 1)
         if row is None or row.schema_name == SCHEMA:
             raise RequestRefused(
                 Sentence("There is no change %(row_id)s in quarantine.", row_id=request.row_id),
@@ -216,7 +217,7 @@ class QuarantineView:
 
     @handles(worker_api.WorkerGetValue)
     def get_value(self, request: worker_api.WorkerGetValue) -> ValuePart:
-        part = store.read_value_part(
+        part = quarantine_store.read_value_part(
             self._connection(), request.row_id, request.which, request.column, request.offset, VALUE_PART_LENGTH
         )
         if part is None:
@@ -247,11 +248,11 @@ class QuarantineView:
 
     @handles(worker_api.ListChangeIds)
     def list_change_ids(self, request: worker_api.ListChangeIds) -> worker_api.IdList:
-        return {"ids": store.list_ids(self._connection(), request.to_filter())}
+        return {"ids": quarantine_store.list_ids(self._connection(), request.to_filter())}
 
     @handles(worker_api.MarkChanges)
     def mark_changes(self, request: worker_api.MarkChanges) -> worker_api.Marked:
-        return {"marked": store.mark_rows(self._connection(), request.ids, request.before, request.after)}
+        return {"marked": quarantine_store.mark_rows(self._connection(), request.ids, request.before, request.after)}
 
     # -- archives ---------------------------------------------------------------------------------------------
 

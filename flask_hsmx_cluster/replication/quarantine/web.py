@@ -12,23 +12,23 @@ from werkzeug.datastructures import MultiDict
 from wtforms import BooleanField, HiddenField
 
 from ...core.health.status import Status
+from ...core.i18n.sentence import Sentence
+from ...core.i18n.translate import gettext as _
 from ...core.node.api import EventList, GetStatus, ListEvents
 from ...core.rpc.request import ControlRequest, Reply
+from ...core.web import forms
+from ...core.web.access import needs
+from ...core.web.form_fields import required
 from ...core.web.masks import add_mask
+from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
+from ...core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
-from ...sentence import Sentence
-from ...translate import gettext as _
-from ...web import forms
-from ...web.access import needs
-from ...web.form_fields import required
-from ...web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
-from ...web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ..api import STATUS, QuarantineCount
-from ..verdict import overall_verdict, table_verdict
+from ..checks.verdict import overall_verdict, table_verdict
+from ..storage.quarantine_filter import MAX_IDS, Filter
 from ..web import has_database
 from . import api, masking, text
 from .export import export_lines
-from .filter import MAX_IDS, Filter
 
 _CONTENT_TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
 #: Example rows on the confirmation page of a bulk action.

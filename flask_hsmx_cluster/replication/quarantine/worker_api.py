@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import NotRequired, Protocol, TypedDict
 
 from ...core.rpc.request import Arguments, Reply, WorkerRequest
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import Filter, State, ValueField
 from .api import ArchiveList, Change, ChangeList, ValuePart
-from .archive_info import Archive
-from .filter import Filter, State, ValueField
 
 
 class Worker(Protocol):

@@ -6,7 +6,7 @@ import struct
 import time
 from collections.abc import Iterator
 
-from flask_hsmx_cluster.replication.pgoutput import Decoder, MalformedMessage, Relation
+from flask_hsmx_cluster.replication.postgres.pgoutput import Decoder, MalformedMessage, Relation
 
 from ..target import Broken, Target
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.agent.workers import WorkerProcess
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
-from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient, DatabaseClient, ServicesClient
+from flask_hsmx_cluster.core.rpc.worker import LONGEST_LINE
+from flask_hsmx_cluster.core.rpc.worker_process import WorkerProcess
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
-from flask_hsmx_cluster.worker import LONGEST_LINE
 
 from ..target import Broken, Target, line
 from .heartbeats import Heartbeats, Socket

@@ -6,10 +6,10 @@ import json
 from collections.abc import Hashable
 from typing import Any
 
-from flask_hsmx_cluster.agent import control_server
-from flask_hsmx_cluster.agent.control_server import ControlServer
-from flask_hsmx_cluster.agent.store.store import PeerInfo
 from flask_hsmx_cluster.control import MAX_LINE, VERBS
+from flask_hsmx_cluster.core.node import control_server
+from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.store.store import PeerInfo
 from flask_hsmx_cluster.errors import ClusterError
 from tests.unit.gateways import ENDS_OF_B
 

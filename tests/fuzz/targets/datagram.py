@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE, Codec, EvictionNotice
+from flask_hsmx_cluster.core.heartbeat.datagram import MAX_SIZE, Codec, EvictionNotice
 
 from ..target import Broken, Target
 from .heartbeats import BEAT, CLUSTER, KEY, RETIRED, TAGS, A, B, Heartbeats, _Counting

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Hashable
 from ipaddress import ip_address
 
-from flask_hsmx_cluster.decision import evidence
-from flask_hsmx_cluster.heartbeat.datagram import Codec
-from flask_hsmx_cluster.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
+from flask_hsmx_cluster.core.decision import evidence
+from flask_hsmx_cluster.core.heartbeat.datagram import Codec
+from flask_hsmx_cluster.core.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
 from tests.unit.heartbeat.test_runtime import PEER_MAC
 
 from ..target import Broken, Target

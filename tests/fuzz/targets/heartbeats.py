@@ -8,12 +8,12 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, PortReport, Role, Term
-from flask_hsmx_cluster.heartbeat import runtime, transport
-from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, EvictionNotice, path_tag
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
-from flask_hsmx_cluster.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.core.heartbeat import runtime, transport
+from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, EvictionNotice, path_tag
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
+from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 
 A = b"\xaa" * 16

@@ -7,7 +7,7 @@ from typing import Any
 from unittest import mock
 
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.peer import join
+from flask_hsmx_cluster.membership import join
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 
 from ..pair import EVENTS, FuzzPair

@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 from collections.abc import Hashable
 
-from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.invitation import InvitationManager
-from flask_hsmx_cluster.peer.pairing import MAX_SESSIONS
+from flask_hsmx_cluster.membership import pairing
+from flask_hsmx_cluster.membership.invitation import InvitationManager
+from flask_hsmx_cluster.membership.pairing import MAX_SESSIONS
 from tests.unit.gateways import settings_of_one
 
 from ..pair import EVENTS, FuzzPair

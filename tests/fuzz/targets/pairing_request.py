@@ -9,8 +9,8 @@ from typing import Any
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.errors import PairingFailed
-from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.invitation import InvitationManager
+from flask_hsmx_cluster.membership import pairing
+from flask_hsmx_cluster.membership.invitation import InvitationManager
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
 

@@ -7,8 +7,8 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from flask_hsmx_cluster.control import MAX_LINE
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.settings.sync import SettingsSync
 
 from ..pair import EVENTS, FuzzPair, conversation

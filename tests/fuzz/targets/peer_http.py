@@ -7,8 +7,8 @@ from itertools import repeat
 from unittest import mock
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc import http_client
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.peer import http_client
 
 from ..target import Broken, Target
 from .server import Connection, reached

@@ -8,8 +8,8 @@ from collections.abc import Hashable
 from ipaddress import IPv6Address
 from typing import Any
 
-from flask_hsmx_cluster.heartbeat.router_advertiser import MAX_OTHER_ROUTERS, AdvertisedPort, Advertiser
-from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, parse
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import MAX_OTHER_ROUTERS, AdvertisedPort, Advertiser
+from flask_hsmx_cluster.core.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, parse
 
 from ..target import Broken, Target
 

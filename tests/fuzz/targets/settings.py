@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.settings import model
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.firewall.rules import peers_of
-from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.settings import model, rules
+from flask_hsmx_cluster.settings import rules
 from tests.unit.settings.test_rules import GOOD
 
 from ..target import Broken, Target, line

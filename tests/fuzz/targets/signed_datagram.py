@@ -9,7 +9,7 @@ from __future__ import annotations
 import hmac
 import time
 
-from flask_hsmx_cluster.heartbeat.datagram import _HEADER, MAX_SIZE, MIN_SIZE
+from flask_hsmx_cluster.core.heartbeat.datagram import _HEADER, MAX_SIZE, MIN_SIZE
 
 from ..target import Target
 from .heartbeats import BEAT, KEY, TAGS, Heartbeats

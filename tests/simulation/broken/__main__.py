@@ -12,8 +12,8 @@ from dataclasses import asdict
 from pathlib import Path
 
 from .cores import all_cores
-from .court import MINUTES, SEEDS, MutationRunner
 from .draw import draw
+from .mutation_runner import MINUTES, SEEDS, MutationRunner
 
 
 def main() -> int:

@@ -17,7 +17,7 @@ from cosmic_ray.ast import Visitor, get_ast
 from cosmic_ray.plugins import get_operator
 
 REPOSITORY = Path(__file__).resolve().parents[3]
-DECISION = Path("flask_hsmx_cluster/decision")
+DECISION = Path("flask_hsmx_cluster/core/decision")
 PATCHES = Path(__file__).parent / "patches"
 MUTANTS = Path(__file__).parent / "mutants.toml"
 

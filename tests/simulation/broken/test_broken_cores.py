@@ -15,7 +15,7 @@ from .judge import Judge, NoVerdict
 
 CORES = all_cores()
 #: Where they break something.
-BREAKABLE = (DECISION, Path("flask_hsmx_cluster/heartbeat"))
+BREAKABLE = (DECISION, Path("flask_hsmx_cluster/core/heartbeat"))
 #: Some that one run catches, and who judges them.
 QUICK = ("no_burst", "both_passive_for_ever", "deaf_to_answers")
 JUDGE = Judge(seeds=6, minutes=10, scenarios=False)

@@ -15,16 +15,14 @@ from typing import Any
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
-from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import ALARM_DELAY_S, ArbiterManager
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
-from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import (
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import (
     ArbiterReply,
     ArbiterUse,
     Heartbeat,
@@ -35,12 +33,14 @@ from flask_hsmx_cluster.decision.model import (
     Start,
     Timing,
 )
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.heartbeat.status import alarms, snapshot
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
-from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.etcd import Authority
+from tests.support.waiting import within
 from tests.unit.heartbeat.test_status import NOW, runtime_of
-from tests.waiting import within
 
 Answer = Callable[[str, dict[str, Any]], bytes | None]
 HEADER = {"header": {"revision": "7"}}

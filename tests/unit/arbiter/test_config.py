@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig, parse_endpoint
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import ConfigError
 
 GOOD = {

@@ -8,17 +8,17 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events, tables
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.evidence import Reading
-from flask_hsmx_cluster.decision.health import (
+from flask_hsmx_cluster.core.decision import events, tables
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.evidence import Reading
+from flask_hsmx_cluster.core.decision.health import (
     DATABASE_GRACE_S,
     MIN_FAILOVER_INTERVAL_S,
     RECOVERY_PERIOD_S,
     FailoverDamping,
     Health,
 )
-from flask_hsmx_cluster.decision.model import (
+from flask_hsmx_cluster.core.decision.model import (
     Cause,
     CauseKind,
     HandoverReason,
@@ -31,8 +31,8 @@ from flask_hsmx_cluster.decision.model import (
     Term,
     Timing,
 )
-from flask_hsmx_cluster.decision.passive import LeaseWait
-from flask_hsmx_cluster.decision.tables import TieBreakInfo, Verdict
+from flask_hsmx_cluster.core.decision.passive import LeaseWait
+from flask_hsmx_cluster.core.decision.tables import TieBreakInfo, Verdict
 
 NOW = 1000.0
 PLAN = Plan("a" * 32, "b" * 32, "gw-b", (Path("sync", "sync", "sync0"),), ("lan0",), ("10.0.0.100",), Timing())

@@ -9,15 +9,16 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.peer.nodes import without_node
-from flask_hsmx_cluster.settings import revisions, rules
-from flask_hsmx_cluster.settings.model import Advanced, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.settings import revisions
+from flask_hsmx_cluster.core.settings.model import Advanced, from_dict, to_dict
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
+from flask_hsmx_cluster.membership.nodes import without_node
+from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.settings.sync import complete_settings
-from flask_hsmx_cluster.text import status as words
+from flask_hsmx_cluster.status import text as words
 from tests.unit.gateways import World
-from tests.unit.networks.test_networks import KEY
+from tests.unit.network.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
 PREFERRING = replace(GOOD, advanced=replace(GOOD.advanced, preferred=B, preferred_delay_min=30))

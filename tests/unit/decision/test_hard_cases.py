@@ -12,7 +12,7 @@ import pytest
 from tests.simulation.hard_cases import HARD_CASES, HardCase
 
 TESTS = Path(__file__).parents[2]
-KINDS = TESTS / "chaos" / "kinds.py"
+KINDS = TESTS / "tools" / "chaos" / "kinds.py"
 
 
 @cache

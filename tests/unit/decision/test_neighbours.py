@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.decision.evidence import LEARNING_PERIOD_S, MAX_NEIGHBOURS, PEER_FAULT_DELAY_S, Neighbours
+from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S, MAX_NEIGHBOURS, PEER_FAULT_DELAY_S, Neighbours
 
 AWAY_S = 1.0
 

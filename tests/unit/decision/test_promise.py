@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import tables
-from flask_hsmx_cluster.decision.bounds import BOUNDS, Fault, Site, bound
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Timing
-from flask_hsmx_cluster.text import promise as words
-from tests.promise.__main__ import GENERATED
-from tests.promise.questions import TABLES
-from tests.promise.tables import Column, Table
+from flask_hsmx_cluster.core.decision import tables
+from flask_hsmx_cluster.core.decision.bounds import BOUNDS, Fault, Site, bound
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Timing
+from flask_hsmx_cluster.status import guarantees as words
+from tests.tools.guarantees.__main__ import GENERATED
+from tests.tools.guarantees.questions import TABLES
+from tests.tools.guarantees.tables import Column, Table
 
-AGAIN = "run `python -m tests.promise`"
+AGAIN = "run `python -m tests.tools.guarantees`"
 #: How the decision code takes the role, and gives it up.
 MOVES = ("claim", "step_down")
 

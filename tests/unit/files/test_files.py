@@ -22,7 +22,7 @@ from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
-from flask_hsmx_cluster.files.status import SyncState, tree_status
+from flask_hsmx_cluster.files.sync_state import SyncState, tree_status
 from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"

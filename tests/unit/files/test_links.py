@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.files import manager
 from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.status import SyncState
+from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
 from flask_hsmx_cluster.files.tree_alarms import tree_alarms
 

@@ -15,8 +15,8 @@ from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
 from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.files.worker_api import Pull
+from tests.support.waiting import within
 from tests.unit.gateways import Gateway, World
-from tests.waiting import within
 
 pytestmark = pytest.mark.skipif(
     not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client"

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.files.puller import Puller, PullResult
 from flask_hsmx_cluster.files.rsync import Source, serve_text
 from flask_hsmx_cluster.files.ssh import serve_command
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
-from tests.waiting import within
+from tests.support.waiting import within
 
 RSYNC = shutil.which("rsync") or ""
 pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")

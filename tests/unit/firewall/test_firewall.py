@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.firewall import check
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import MOST_PEERS, Peer, Rule, Use, peers_of, rules, services
-from flask_hsmx_cluster.settings.model import from_dict
 from tests.web.fake_agent import OWN_ID, PEER_ID, cluster_settings
 
 SYNC = Peer(ip_address("10.99.0.2"), "sync")

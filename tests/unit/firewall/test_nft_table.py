@@ -10,15 +10,16 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.linux.nftables import ToolFailed
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.firewall import port_probes
 from flask_hsmx_cluster.firewall.manager import FirewallManager
 from flask_hsmx_cluster.firewall.nft_table import NftTable
 from flask_hsmx_cluster.firewall.peer_api import ProbePorts
 from flask_hsmx_cluster.firewall.rules import TABLE, services
-from flask_hsmx_cluster.linux import nftables
-from flask_hsmx_cluster.linux.nftables import ToolFailed
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.preflight import checks, ports
+from flask_hsmx_cluster.settings import checks
 from flask_hsmx_cluster.settings.api import ReportPorts
 from tests.unit.gateways import World, port
 
@@ -219,7 +220,7 @@ def test_closed_port_is_reported_with_its_direction(connected: World, monkeypatc
     def closed(route: PeerRoute, port: int) -> str:
         return "no answer in time" if (route.remote, port) == ("10.9.0.1", 22) else ""
 
-    monkeypatch.setattr(ports, "reachable", closed)
+    monkeypatch.setattr(port_probes, "reachable", closed)
     expected = "B cannot reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
     assert finding_texts(connected, "A") == finding_texts(connected, "B") == [expected]
     checked = {finding["key"]: finding["ok"] for finding in connected.a.service.preflight()["checked"]}
@@ -230,7 +231,7 @@ def test_closed_port_is_reported_with_its_direction(connected: World, monkeypatc
 def test_refused_ssh_port_is_no_finding_without_declared_files(
     connected: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ports, "reachable", lambda route, port: ports.REFUSED if port == 22 else "")
+    monkeypatch.setattr(port_probes, "reachable", lambda route, port: port_probes.REFUSED if port == 22 else "")
     assert finding_texts(connected) == []
 
 

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import Role, Start, Term
-from flask_hsmx_cluster.heartbeat import absence
-from flask_hsmx_cluster.heartbeat.absence import MAX_PAUSE_S, AbsenceTracker
+from flask_hsmx_cluster.core.decision.model import Role, Start, Term
+from flask_hsmx_cluster.core.heartbeat import absence
+from flask_hsmx_cluster.core.heartbeat.absence import MAX_PAUSE_S, AbsenceTracker
 
 TERM = Term(5, "a")
 NEXT_TERM = Term(6, "a")

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import NEVER
-from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.heartbeat.announcements import (
+from flask_hsmx_cluster.core.decision.model import NEVER
+from flask_hsmx_cluster.core.heartbeat.announcements import (
     BATCH_SIZE,
     QUEUE_FULL_RETRY_S,
     REPEAT_BATCH_INTERVAL_S,
     Announcer,
     PortFrames,
 )
-from flask_hsmx_cluster.linux.frame_builder import FrameRequest, Frames, build_frames
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, Frames, build_frames
+from flask_hsmx_cluster.errors import NetworkError
 
 MAC = "02:00:00:00:00:01"
 ASKER = "02:00:00:00:00:02"

@@ -6,11 +6,11 @@ import struct
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.evidence import FORMER_MAC_GRACE_S
-from flask_hsmx_cluster.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
-from flask_hsmx_cluster.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
-from flask_hsmx_cluster.linux.netlink import RTM_NEWLINK
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.evidence import FORMER_MAC_GRACE_S
+from flask_hsmx_cluster.core.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
+from flask_hsmx_cluster.core.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.core.linux.netlink import RTM_NEWLINK
 from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, runtime_of
 
 NEW = bytes.fromhex("020000001100")

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Path, Plan, Role, Start, Timing
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, Path, Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat.data_freshness import (
+from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
     FreshnessTracker,
     boot_time_of,
@@ -108,7 +108,7 @@ def test_unreadable_timestamp_gives_none(text: str) -> None:
 def test_degraded_time_survives_an_agent_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     core = core_of(Start(hold_s=3, claim=True, degraded_since=NOW - 500))
     core.handle(events.DataPromoted(core.term, True), NOW)
-    from flask_hsmx_cluster.heartbeat.status import degraded_since
+    from flask_hsmx_cluster.core.heartbeat.status import degraded_since
 
     assert degraded_since(core) == NOW - 500
 

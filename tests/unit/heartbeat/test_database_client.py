@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Term
+from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Term
-from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient
 
 FIRST = Term(7, "a" * 32)
 SECOND = Term(9, "a" * 32)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.decision.model import (
+from flask_hsmx_cluster.core.decision.model import (
     MAX_TERM,
     ArbiterUse,
     Cause,
@@ -22,7 +22,15 @@ from flask_hsmx_cluster.decision.model import (
     Role,
     Term,
 )
-from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE, Challenges, Clone, Codec, DropReason, Received, path_tag
+from flask_hsmx_cluster.core.heartbeat.datagram import (
+    MAX_SIZE,
+    Challenges,
+    Clone,
+    Codec,
+    DropReason,
+    Received,
+    path_tag,
+)
 
 A = b"\xaa" * 16
 B = b"\xbb" * 16

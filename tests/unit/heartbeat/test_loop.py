@@ -12,17 +12,17 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
-from flask_hsmx_cluster.agent.store.sqlite import StoreError
-from flask_hsmx_cluster.decision.events import Announce, HandoverEnded, Renew
-from flask_hsmx_cluster.decision.health import Health
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, Role
+from flask_hsmx_cluster.core.decision.events import Announce, HandoverEnded, Renew
+from flask_hsmx_cluster.core.decision.health import Health
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
+from flask_hsmx_cluster.core.heartbeat import loop as heartbeat_loop
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.core.heartbeat.startup import TermMemory, reserve_initial_terms
+from flask_hsmx_cluster.core.store.background_writer import StoreWriter
+from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.errors import NetworkError, RequestRefused
-from flask_hsmx_cluster.heartbeat import loop as heartbeat_loop
-from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.heartbeat.startup import TermMemory, reserve_initial_terms
 
 
 @pytest.fixture
@@ -186,7 +186,7 @@ def test_event_callback_runs_before_the_disk_write() -> None:
 
 
 def test_failed_durable_write_is_retried_until_it_succeeds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.RETRY_INTERVAL_S", 0.02)
+    monkeypatch.setattr("flask_hsmx_cluster.core.store.background_writer.RETRY_INTERVAL_S", 0.02)
     tried = threading.Event()
     written = threading.Event()
     full = [True]
@@ -216,7 +216,7 @@ def test_failed_durable_write_is_retried_until_it_succeeds(monkeypatch: pytest.M
 
 
 def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.agent.store.background_writer.RETRY_INTERVAL_S", 0.02)
+    monkeypatch.setattr("flask_hsmx_cluster.core.store.background_writer.RETRY_INTERVAL_S", 0.02)
     written = threading.Event()
     tries = []
 

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Path, Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat.proofs import pair_proofs
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Path, Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.heartbeat.proofs import pair_proofs
 
 NOW = 1000.0
 

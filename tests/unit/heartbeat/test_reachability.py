@@ -8,11 +8,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Heartbeat, MessageType, PortReport, Role, Term
-from flask_hsmx_cluster.heartbeat import reachability
-from flask_hsmx_cluster.heartbeat.reachability import Pinger, Reachability
-from flask_hsmx_cluster.linux.address_lease import SharedAddress, SharedRoute
-from flask_hsmx_cluster.linux.netlink import KernelAddress, KernelRoute
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.core.heartbeat import reachability
+from flask_hsmx_cluster.core.heartbeat.reachability import Pinger, Reachability
+from flask_hsmx_cluster.core.linux.address_lease import SharedAddress, SharedRoute
+from flask_hsmx_cluster.core.linux.netlink import KernelAddress, KernelRoute
 from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, runtime_of
 
 SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_interface("10.0.0.100/24").network)

@@ -17,9 +17,9 @@ from scapy.layers.inet6 import (
     ICMPv6NDOptSrcLLAddr,
 )
 
-from flask_hsmx_cluster.decision.model import NEVER
-from flask_hsmx_cluster.heartbeat import router_advertiser, topology
-from flask_hsmx_cluster.heartbeat.router_advertiser import (
+from flask_hsmx_cluster.core.decision.model import NEVER
+from flask_hsmx_cluster.core.heartbeat import router_advertiser, topology
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import (
     INITIAL_COUNT,
     INITIAL_INTERVAL_S,
     MAX_ANSWER_DELAY_S,
@@ -31,7 +31,7 @@ from flask_hsmx_cluster.heartbeat.router_advertiser import (
     AdvertisedPort,
     Advertiser,
 )
-from flask_hsmx_cluster.linux.router_advertisement import (
+from flask_hsmx_cluster.core.linux.router_advertisement import (
     PREFERRED_S,
     ROUTER_LIFETIME_S,
     VALID_S,
@@ -43,7 +43,7 @@ from flask_hsmx_cluster.linux.router_advertisement import (
     parse,
     virtual_link_local,
 )
-from flask_hsmx_cluster.networks.config import Network
+from flask_hsmx_cluster.core.settings.networks import Network
 from tests.unit.heartbeat.test_runtime import core_at, runtime_of
 from tests.unit.settings.test_rules import GOOD
 
@@ -320,7 +320,7 @@ def test_shutdown_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: 
 def test_shutdown_withdraws_the_router_only_if_the_peer_is_silent(
     forwarding: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, heard_s: float | None, leaves: bool
 ) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", lambda: 2000.0)
+    monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.runtime.boot_time_s", lambda: 2000.0)
     wire = Wire()
     core = core_at(1000.0)
     runtime = runtime_of(core)

@@ -10,21 +10,21 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat import announcements, transport
-from flask_hsmx_cluster.heartbeat.announcements import Announcer, FrameCache, PortFrames
-from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, path_tag
-from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, udp_paths
-from flask_hsmx_cluster.heartbeat.topology import UdpPlan
-from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds
-from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient, ServicesClient
-from flask_hsmx_cluster.linux.frame_builder import Frames
-from flask_hsmx_cluster.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim
-from flask_hsmx_cluster.linux.ports import Port, PortAddress
-from flask_hsmx_cluster.settings.model import Advanced
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.heartbeat import announcements, transport
+from flask_hsmx_cluster.core.heartbeat.announcements import Announcer, FrameCache, PortFrames
+from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, path_tag
+from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, udp_paths
+from flask_hsmx_cluster.core.heartbeat.topology import UdpPlan
+from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEnds
+from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient, ServicesClient
+from flask_hsmx_cluster.core.linux.frames import Frames
+from flask_hsmx_cluster.core.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.settings.model import Advanced
 from tests.unit.settings.test_rules import GOOD
 
 MAC = b"\2\0\0\0\0\1"
@@ -42,7 +42,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr("flask_hsmx_cluster.heartbeat.runtime.boot_time_s", clock)
+    monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.runtime.boot_time_s", clock)
     monkeypatch.setattr(transport, "boot_time_s", clock)
     return clock
 

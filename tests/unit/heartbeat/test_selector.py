@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat.selector import CALLS_PER_TURN, Selector
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.selector import CALLS_PER_TURN, Selector
-from tests.waiting import within
+from tests.support.waiting import within
 
 
 @pytest.fixture

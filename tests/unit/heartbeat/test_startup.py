@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import MAX_TERM
-from flask_hsmx_cluster.heartbeat import startup
-from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, TermMemory
-from flask_hsmx_cluster.linux.clock import machine_boot_id
+from flask_hsmx_cluster.core.decision.model import MAX_TERM
+from flask_hsmx_cluster.core.heartbeat import startup
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, TermMemory
+from flask_hsmx_cluster.core.linux.clock import machine_boot_id
 
 
 @pytest.fixture

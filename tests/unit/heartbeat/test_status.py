@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat import status
-from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
-from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_DELAY_S, alarms, snapshot
-from flask_hsmx_cluster.linux.address_lease import KernelRefusal
+from flask_hsmx_cluster.core.heartbeat import status
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import Advertiser
+from flask_hsmx_cluster.core.heartbeat.status import DEGRADED_ALARM_DELAY_S, alarms, snapshot
+from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
 FOLLOWER = {

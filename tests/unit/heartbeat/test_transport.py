@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.datagram import MAX_SIZE
-from flask_hsmx_cluster.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
-from flask_hsmx_cluster.linux.inbox import Inbox
+from flask_hsmx_cluster.core.heartbeat.datagram import MAX_SIZE
+from flask_hsmx_cluster.core.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
+from flask_hsmx_cluster.core.linux.inbox import Inbox
 
 ENDS = UdpEnds("sync0", "fd00::1", "fd00::2", 5555)
 
@@ -19,7 +19,7 @@ def test_unsupported_address_family_closes_only_that_path(monkeypatch: pytest.Mo
     def refuse(*_: Any) -> Any:
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
 
-    monkeypatch.setattr("flask_hsmx_cluster.heartbeat.transport.socket.socket", refuse)
+    monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.transport.socket.socket", refuse)
     path = UdpPath("sync", 1, ENDS)
     assert not path.open()
     assert "not supported" in path.problem

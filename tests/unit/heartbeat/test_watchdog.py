@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.watchdog import Watchdog, ending
+from flask_hsmx_cluster.core.heartbeat.watchdog import Watchdog, ending
 
 
 def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.store import store
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.store import store
 from flask_hsmx_cluster.history import manager, recorder
 from flask_hsmx_cluster.history.archive import Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.history.timeline import iso
-from flask_hsmx_cluster.sentence import Sentence
 
 from ..gateways import Gateway, World
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import reasons
+from flask_hsmx_cluster.core.decision import reasons
 from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.history.text import seconds_between
 

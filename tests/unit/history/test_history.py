@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.core.rpc.client import MAX_LINE
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.history import archive, recorder, timeline
 from flask_hsmx_cluster.history.archive import Archive, EventHeader, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
-from flask_hsmx_cluster.sentence import Sentence
 
 from ..gateways import ENDS_OF_B, settings_of_one
 from .pair import NOON, Pair

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.history import timeline
 from flask_hsmx_cluster.history.archive import EventHeader
-from flask_hsmx_cluster.sentence import Sentence
 
 REQUESTED = "an operator requested a failover"
 #: A gateway's name, an event's kind and severity, and its text.

@@ -13,10 +13,10 @@ from unittest import mock
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, with_keys
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.history import machine, support, support_file
 from flask_hsmx_cluster.history.config import SUPPORT_PARTS
-from flask_hsmx_cluster.sentence import Sentence, with_keys
 
 from .pair import Pair
 

@@ -16,17 +16,17 @@ from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.agent.store.store import NodeStore
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.settings import revisions
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.installation import checks, machine, unit
-from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.services.config import ServicesConfig, service_from
-from flask_hsmx_cluster.settings import revisions
-from flask_hsmx_cluster.settings.revisions import RevisionState
-from tests.unit.networks.test_networks import KEY
+from tests.unit.network.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
 SITE = unit.Site("/opt/firmware/firmware.py:app", ("/opt/firmware/venv/bin/flask",))

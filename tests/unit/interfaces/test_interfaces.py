@@ -16,21 +16,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.node.own_addresses import FILE
+from flask_hsmx_cluster.core.settings import revisions
+from flask_hsmx_cluster.core.settings.interfaces import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
 from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import Settings, from_dict, to_dict
+from flask_hsmx_cluster.core.settings.networks import Alias, Network
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.interfaces import edit
-from flask_hsmx_cluster.interfaces import rules as interfaces_rules
-from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
-from flask_hsmx_cluster.interfaces.edit import Row
-from flask_hsmx_cluster.interfaces.own_addresses import FILE
-from flask_hsmx_cluster.networks.config import Alias, Network
-from flask_hsmx_cluster.preflight import checks
-from flask_hsmx_cluster.preflight.address_conflicts import check_own_addresses
-from flask_hsmx_cluster.settings import revisions, rules
-from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
+from flask_hsmx_cluster.settings import checks, interface_edit, rules
+from flask_hsmx_cluster.settings.address_conflicts import check_own_addresses
+from flask_hsmx_cluster.settings.interface_edit import Row
 from flask_hsmx_cluster.settings.ports import own_addresses
-from flask_hsmx_cluster.settings.revisions import RevisionState
+from flask_hsmx_cluster.settings.sections import interfaces as interfaces_rules
 from tests.unit.gateways import World, in_memory, port, without_real_links
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
@@ -228,27 +227,27 @@ def test_rows_list_ports_with_static_addresses_except_links() -> None:
         {**port("ppp0", "", "192.0.2.9/32"), "kind": "ppp"},
     ]
     settings = to_dict(settings_with(own("wan0", b="203.0.113.4/29"), own("gone0", "192.0.2.1/30")))
-    assert edit.rows(settings, A, ports) == [
+    assert interface_edit.rows(settings, A, ports) == [
         Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False),
         Row("wan0", WAN[A], ("203.0.113.4/29",), False, True),
         Row("gone0", ("192.0.2.1/30",), (), False, True),
     ]
-    assert edit.leased_ports(ports) == ["wan1"]
+    assert interface_edit.leased_ports(ports) == ["wan1"]
 
 
 def test_port_with_too_many_addresses_keeps_them_all() -> None:
     many = [f"203.0.113.{at}/24" for at in range(1, MAX_ADDRESSES + 2)]
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
-    table = edit.rows(to_dict(GOOD), A, ports)
+    table = interface_edit.rows(to_dict(GOOD), A, ports)
     assert [row.port for row in table] == ["wan1"]
-    assert edit.crowded_ports(ports) == ["wan0"]
-    result = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
+    assert interface_edit.crowded_ports(ports) == ["wan0"]
+    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
     assert list(result.addresses) == ["wan1"]
     assert result.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(settings_with(own("wan0", b=many[0])))
-    (row,) = edit.rows(settings, A, ports[:1])
+    (row,) = interface_edit.rows(settings, A, ports[:1])
     assert row.mine == ()
-    assert edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
+    assert interface_edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
 
 
 def test_unchanged_row_creates_no_settings_entry() -> None:
@@ -258,10 +257,10 @@ def test_unchanged_row_creates_no_settings_entry() -> None:
     wan = Row("wan0", WAN[A], ("203.0.113.3/29",), False, False)
     kept = {"port": "gone0", "addresses": {A: ["192.0.2.1/30"]}, "apart": False}
     typed = {"port": "wan0", "addresses": {A: list(WAN[A]), B: ["203.0.113.3/29"]}, "apart": False}
-    assert edit.entries(settings, A, B, [lan, wan], ports) == [kept, typed]
+    assert interface_edit.entries(settings, A, B, [lan, wan], ports) == [kept, typed]
     settings["interfaces"] = [kept, typed]
     emptied = [Row("wan0", (), (), False, True)]
-    assert edit.entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
+    assert interface_edit.entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
 
 
 def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
@@ -274,7 +273,7 @@ def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
         port("free7", ""),
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
     ]
-    result = edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
+    result = interface_edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
     assert result.addresses == {"wan0": ("203.0.113.3/29",)}
     assert list(result.unmatched) == [
         "lan0 has no address on the other gateway.",
@@ -288,24 +287,26 @@ def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
 def test_hostile_port_names_are_not_fetched_and_are_truncated() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
-    result = edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
+    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
     assert result.addresses == {}
     assert result.unmatched[0] == "wan0 is only on this gateway."
     assert all(len(text) < 120 and text.isprintable() for text in result.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
-    result = edit.fetched(to_dict(GOOD), B, ["wan0"], many)
+    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], many)
     assert result.addresses == {}
     assert len(result.unmatched) == 21
     assert result.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
-    result = edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
+    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
     assert result.addresses == {}
     assert "several times" in result.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
 def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
-    result = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names])
+    result = interface_edit.fetched(
+        to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names]
+    )
     assert set(result.addresses) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
 
 
@@ -314,15 +315,15 @@ def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
 )
 def test_fetch_ignores_malformed_addresses(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
-        edit.addresses(text)
-    assert edit.addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
+        interface_edit.addresses(text)
+    assert interface_edit.addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
 
 
 def test_read_back_reports_the_addresses_in_both_kernels() -> None:
     settings = to_dict(settings_with(own("wan0", "203.0.113.2/29", "203.0.113.4/29")))
 
     def result(peer_ports: Any) -> list[tuple[str, bool, str]]:
-        back = edit.read_back(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
+        back = interface_edit.read_back(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
         return [(result.gateway, result.ok, result.text) for result in back]
 
     here = ("A", True, "has 203.0.113.2/29")

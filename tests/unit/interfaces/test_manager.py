@@ -2,9 +2,9 @@
 
 from types import SimpleNamespace
 
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.interfaces import manager
 from flask_hsmx_cluster.interfaces.other_managers import OtherManager
-from flask_hsmx_cluster.settings.model import from_dict
 from tests.unit.gateways import settings_of_one
 
 
@@ -15,7 +15,7 @@ def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
     interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))
     assert "manages lan0" in interfaces.watch()
     before = interfaces.registry.as_dicts(1e9)
-    monkeypatch.setattr("flask_hsmx_cluster.agent.manager.boot_time_s", lambda: 1e9)
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.manager.boot_time_s", lambda: 1e9)
     interfaces.watch()
     assert interfaces.alarm_status() == before
     assert before[0]["key"] == "port_managed"

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.interfaces import other_managers
 from flask_hsmx_cluster.interfaces.other_managers import (
     MAX_BYTES,
@@ -18,7 +19,6 @@ from flask_hsmx_cluster.interfaces.other_managers import (
     check_managers,
     find_managers,
 )
-from flask_hsmx_cluster.settings.model import from_dict
 from tests.unit.gateways import settings_of_one
 
 PORTS = {"lan0": 3, "lan1": 4}

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.node.own_addresses import FILE, OwnAddresses
 from flask_hsmx_cluster.errors import ConfigError, NetworkError
-from flask_hsmx_cluster.interfaces.own_addresses import FILE, OwnAddresses
 from tests.unit.gateways import FakeHand, FakeHeartbeat, port
 
 
@@ -141,7 +141,7 @@ def test_full_disk_does_not_stop_applied_addresses(tmp_path: Path, monkeypatch: 
     def refuse(*_arguments: object) -> None:
         raise ConfigError("The own addresses cannot be written.")
 
-    monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses._write_file", refuse)
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.own_addresses._write_file", refuse)
     machine.change("203.0.113.3/29")
     assert "203.0.113.3/29" in machine.addresses
     assert machine.events[0][0] == "own_addresses_failed"
@@ -165,7 +165,7 @@ def test_port_that_appears_later_gets_its_address(tmp_path: Path) -> None:
 def test_firmware_that_sets_addresses_itself_reads_them_from_the_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("flask_hsmx_cluster.interfaces.own_addresses.HOST_TIMEOUT_S", 0)
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.own_addresses.HOST_TIMEOUT_S", 0)
     machine = Machine(tmp_path, "203.0.113.9/29", by_host=True)
     machine.change("203.0.113.3/29")
 

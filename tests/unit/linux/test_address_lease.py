@@ -9,9 +9,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.linux.address_lease import (
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.linux.address_lease import (
     ALIAS_TURNS,
     AddressLease,
     KernelRefusal,
@@ -19,10 +18,11 @@ from flask_hsmx_cluster.linux.address_lease import (
     SharedRoute,
     place_on_port,
 )
-from flask_hsmx_cluster.linux.netlink import kernel_address
-from flask_hsmx_cluster.linux.ports import Port, PortAddress
-from flask_hsmx_cluster.networks.config import Alias, Network
-from flask_hsmx_cluster.settings.model import Settings
+from flask_hsmx_cluster.core.linux.netlink import kernel_address
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.settings.model import Settings
+from flask_hsmx_cluster.core.settings.networks import Alias, Network
+from flask_hsmx_cluster.errors import NetworkError
 from tests.unit.settings.test_rules import GOOD
 
 UP = 16

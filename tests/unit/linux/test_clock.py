@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from flask_hsmx_cluster.linux import clock
-from flask_hsmx_cluster.linux.clock import Moment
+from flask_hsmx_cluster.core.linux import clock
+from flask_hsmx_cluster.core.linux.clock import Moment
 
 
 @pytest.mark.parametrize("step_s", [3600, -400 * 86400])

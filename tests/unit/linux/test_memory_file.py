@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from flask_hsmx_cluster.linux import file_io
+from flask_hsmx_cluster.core.linux import file_io
 
 
 @pytest.mark.parametrize("has", [True, False])

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.linux.frame_builder import FrameRequest, build_frames
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim, OtherFrame, parse
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame, parse
 
 MAC = "02:00:00:00:00:01"
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.linux import file_io
+from flask_hsmx_cluster.core.linux import file_io
 
 
 def test_write_replaces_the_file_and_leaves_no_temporary_one(tmp_path: Path) -> None:

@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import from_dict, to_dict
 from flask_hsmx_cluster.core.settings.notify import Target, mail_server, syslog_server
-from flask_hsmx_cluster.settings import differences, revisions, rules
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
+from flask_hsmx_cluster.settings import differences, rules
 from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
-from flask_hsmx_cluster.settings.model import from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import RevisionState
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)

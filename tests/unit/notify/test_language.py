@@ -11,14 +11,14 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.translations import catalog
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import mail, syslog, webhook
 from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import TargetState
 from flask_hsmx_cluster.notify.state import StateFile
-from flask_hsmx_cluster.sentence import Sentence
-from flask_hsmx_cluster.translations import catalog
 
 from .test_manager import Pair, pair  # noqa: F401 - a fixture
 

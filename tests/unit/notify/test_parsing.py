@@ -9,8 +9,8 @@ import pytest
 
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed
-from flask_hsmx_cluster.notify import rules
 from flask_hsmx_cluster.notify.parsing import normalise_target
+from flask_hsmx_cluster.settings.sections import notify
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD
 
@@ -84,7 +84,7 @@ def test_a_choice_may_have_capitals() -> None:
 
 @pytest.mark.parametrize("address", ["htps://x.example/s3cret", "https://x.example/s3cret#x", "https://u:s3cret@x/"])
 def test_a_refused_url_is_not_quoted(address: str) -> None:
-    [finding] = rules.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
+    [finding] = notify.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
     assert "s3cret" not in str(finding.as_dict())
 
 
@@ -115,8 +115,8 @@ def test_a_stored_target_is_not_changed(target: Target) -> None:
 )
 def test_a_typing_error_is_refused_only_while_it_is_new(changes: dict[str, Any]) -> None:
     settings = replace(GOOD, notify=(replace(MAIL, **changes),))
-    assert [finding.field for finding in rules.check_new(settings, GOOD)] == [f"notify.0.{key}" for key in changes]
-    assert rules.check(settings) + rules.check_new(settings, settings) == []
+    assert [finding.field for finding in notify.check_new(settings, GOOD)] == [f"notify.0.{key}" for key in changes]
+    assert notify.check(settings) + notify.check_new(settings, settings) == []
 
 
 def save(world: World, target: Target) -> None:
@@ -135,7 +135,7 @@ def test_a_url_that_an_older_peer_cannot_read_waits_for_its_upgrade(
 ) -> None:
     target = replace(HOOK, address=address)
     with monkeypatch.context() as older:
-        older.setattr("flask_hsmx_cluster.agent.cluster.PROTOCOL", 5)
+        older.setattr("flask_hsmx_cluster.core.node.cluster.PROTOCOL", 5)
         save(world, HOOK)
         with pytest.raises(ChecksFailed, match=f"B has an older version that cannot read the URL of {HOOK.name}"):
             save(world, target)

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.notify import message as notify_message
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import (
@@ -22,7 +23,6 @@ from flask_hsmx_cluster.notify.policy import (
     StoredTarget,
     TargetState,
 )
-from flask_hsmx_cluster.values import read, write
 
 alarm = partial(Notice, "raised")
 LIMITS = Limits("warning", 1800.0, 86400.0)

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.pppoe import manager
 from flask_hsmx_cluster.pppoe.api import SetConnection
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
-from flask_hsmx_cluster.values import write
 from tests.unit.services.peer_requests import receive
 
 MAC = "02:00:00:00:00:0a"

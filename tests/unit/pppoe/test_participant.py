@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.worker import WorkerDispatcher
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.pppoe import participant, pppd
 from flask_hsmx_cluster.pppoe.participant import PPPoE
 from flask_hsmx_cluster.services.interface import Transition
-from flask_hsmx_cluster.worker import WorkerDispatcher
-from tests.waiting import within
+from tests.support.waiting import within
 
 UP = """echo "PPP session is 7"
 echo "Connected to 02:AA:BB:CC:DD:EE via interface lo"

@@ -7,12 +7,12 @@ from ipaddress import ip_interface
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat import devices
+from flask_hsmx_cluster.core.heartbeat.devices import probe_at_safe_rate
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, Frame
+from flask_hsmx_cluster.core.settings.networks import Alias
 from flask_hsmx_cluster.errors import ChecksFailed, NetworkError
-from flask_hsmx_cluster.heartbeat import devices
-from flask_hsmx_cluster.heartbeat.devices import probe_at_safe_rate
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim, Frame
-from flask_hsmx_cluster.networks.config import Alias
-from flask_hsmx_cluster.preflight import address_conflicts
+from flask_hsmx_cluster.settings import address_conflicts
 from tests.unit.gateways import World
 
 GUEST = "02:00:00:00:00:66"

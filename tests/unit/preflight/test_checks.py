@@ -13,17 +13,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.node.peer import routes_between
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
+from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.networks import MAX_NETWORKS
 from flask_hsmx_cluster.errors import Finding, NetworkError
-from flask_hsmx_cluster.networks.config import MAX_NETWORKS
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.peer.rpc import routes_between
-from flask_hsmx_cluster.preflight import address_conflicts, checks
-from flask_hsmx_cluster.preflight.checks import EchoWindow
-from flask_hsmx_cluster.preflight.cloned_image import check_image, digest
-from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.membership.cloned_image import check_image, digest
+from flask_hsmx_cluster.settings import address_conflicts, checks
+from flask_hsmx_cluster.settings.checks import EchoWindow
 from flask_hsmx_cluster.settings.preflight import GatewayInfo, Report
+from tests.support.waiting import within
 from tests.unit.gateways import port
-from tests.waiting import within
 
 A = "aa" * 16
 B = "bb" * 16

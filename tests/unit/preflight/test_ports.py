@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.linux.ports import read_ports
-from flask_hsmx_cluster.settings.addressing import PORT_NAME
+from flask_hsmx_cluster.core.linux.ports import read_ports
+from flask_hsmx_cluster.core.settings.addressing import PORT_NAME
 from flask_hsmx_cluster.settings.peer_ports import read_peer_ports
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.values import Json
+from flask_hsmx_cluster.core.values import Json
 
 if TYPE_CHECKING:
     from flask_hsmx_cluster.rehearsal.sheet import Sheet

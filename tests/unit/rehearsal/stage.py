@@ -6,10 +6,10 @@ import threading
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from flask_hsmx_cluster.rehearsal import gateways, manager, run
+from flask_hsmx_cluster.rehearsal import local_gateway, manager, run
 from flask_hsmx_cluster.rehearsal.outage import AnsweredSpan
 
-from ...waiting import within
+from ...support.waiting import within
 from ..gateways import World
 
 
@@ -60,8 +60,8 @@ class Stage:
 
         for name, gateway in world.gateways.items():
             monkeypatch.setattr(gateway.heartbeat, "snapshot", _named(gateway.heartbeat.snapshot, name))
-        monkeypatch.setattr(gateways, "Prober", Prober)
-        monkeypatch.setattr(gateways, "ports_now", list)
+        monkeypatch.setattr(local_gateway, "Prober", Prober)
+        monkeypatch.setattr(local_gateway, "ports_now", list)
         monkeypatch.setattr(manager, "datetime", Clock)
         monkeypatch.setattr(run.Run, "_check_services", check_after_go)
         for name in (

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS, Book, Logbook
 from flask_hsmx_cluster.rehearsal.window import Window
-from flask_hsmx_cluster.sentence import Sentence
 
 from .examples import sheet
 

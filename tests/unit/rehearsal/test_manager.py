@@ -9,9 +9,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import ChecksFailed, RequestRefused
-from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.rehearsal import manager, run
 from flask_hsmx_cluster.rehearsal.logbook import MAX_SHEETS
 from flask_hsmx_cluster.rehearsal.manager import RehearsalManager

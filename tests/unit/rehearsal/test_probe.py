@@ -6,9 +6,9 @@ from ipaddress import ip_interface
 
 import pytest
 
-from flask_hsmx_cluster.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.rehearsal.probe import find_targets
-from flask_hsmx_cluster.settings.model import from_dict
 
 from ..gateways import settings_of_one
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.alarms import Alarm
+from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.manager import RenewalManager

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.renewal.certificate import CRITICAL_DAYS, DAY_S, WARNING_DAYS, Certificate
 from flask_hsmx_cluster.renewal.steps import (
     KINDS,
@@ -20,7 +21,6 @@ from flask_hsmx_cluster.renewal.steps import (
     check_failover,
     compute_progress,
 )
-from flask_hsmx_cluster.values import read, write
 
 NOW = 1_900_000_000
 A = "a" * 32

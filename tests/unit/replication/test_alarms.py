@@ -25,7 +25,7 @@ from flask_hsmx_cluster.replication.alarms import (
 )
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, PEER_INFO_INTERVAL_S, ReplicationManager
 from flask_hsmx_cluster.replication.peer_api import GetDatabaseInfo
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .fakes import FakeWorker
 

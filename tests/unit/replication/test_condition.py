@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
+from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, Condition
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
 from .test_manager import REPORT, FakeReplicator

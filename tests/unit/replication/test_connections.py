@@ -7,8 +7,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, failures
-from flask_hsmx_cluster.sentence import Sentence, keys_in
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, keys_in
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, failures
 
 FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
 

@@ -7,7 +7,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.worker import MAX_REQUEST_AGE_S, ReplicatorDispatcher
 

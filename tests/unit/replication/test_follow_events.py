@@ -9,10 +9,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.events import events_between
-from tests.waiting import within
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.resync import follow
+from tests.support.waiting import within
 
 FAILED = ["copy_begun", "follow_failed"]
 

@@ -16,14 +16,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, Finding, RequestRefused
-from flask_hsmx_cluster.peer import pairing
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.replication import preflight, requirements, table_schema
+from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
-from flask_hsmx_cluster.replication.preflight import SurveyedDatabase
-from flask_hsmx_cluster.replication.scope import MAX_TABLES, Scope, TableScope
-from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout
+from flask_hsmx_cluster.replication.prepare import preflight, requirements
+from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
+from flask_hsmx_cluster.replication.scope import table_schema
+from flask_hsmx_cluster.replication.scope.scope import MAX_TABLES, Scope, TableScope
+from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout
 from tests.unit.gateways import ENDS_OF_B, World, in_memory, settings_of_one, without_real_links
 
 from .fakes import FakeWorker

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, WARM_UP_TIMEOUT_S, ReplicationManager
 from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links

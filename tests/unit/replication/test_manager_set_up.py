@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import config_from
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
 from .test_manager import FakeReplicator, build_manager

@@ -8,11 +8,11 @@ import pytest
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table
 
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.replication.declare import read
 from flask_hsmx_cluster.replication.pair_scope import PairScope
-from flask_hsmx_cluster.replication.patterns import expand
 from flask_hsmx_cluster.replication.rules import Shared
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.patterns import expand
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 VARIANTS = (
     "licenses licences LicenseKey licensing languages languagesettings performancesettings certificatestore "

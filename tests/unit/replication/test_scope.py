@@ -28,10 +28,11 @@ from sqlalchemy import (
 )
 
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.replication import rules, scope
-from flask_hsmx_cluster.replication.declare import read
+from flask_hsmx_cluster.replication import rules
 from flask_hsmx_cluster.replication.rules import Local, Shared
-from flask_hsmx_cluster.replication.scope import Scope, TableScope, condition_columns, mirror_trigger_sql
+from flask_hsmx_cluster.replication.scope import scope
+from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, condition_columns, mirror_trigger_sql
 
 ROWS = "scope = 'shared'"
 

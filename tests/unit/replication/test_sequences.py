@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication.sequences import SAFETY_MARGIN, Numbering
+from flask_hsmx_cluster.replication.failover.sequences import SAFETY_MARGIN, Numbering
 
 
 @settings(derandomize=True, deadline=None)

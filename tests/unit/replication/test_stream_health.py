@@ -8,8 +8,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION, SUBSCRIPTION_BULK
-from flask_hsmx_cluster.replication.stream_health import (
+from flask_hsmx_cluster.replication.checks.stream_health import (
     LAG_ALARM_DELAY_S,
     LOCK_ALARM_DELAY_S,
     MAX_LAG_S,
@@ -17,6 +16,7 @@ from flask_hsmx_cluster.replication.stream_health import (
     StreamHealth,
     StreamReport,
 )
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 
 def reply(now: float, bulk_at: float | None = None, blocked_by: int | None = None, **changes: Any) -> dict[str, Any]:

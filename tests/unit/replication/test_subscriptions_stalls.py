@@ -1,6 +1,6 @@
 """When a stream whose worker fails is replaced from a snapshot."""
 
-from flask_hsmx_cluster.replication.subscriptions import ApplyStalls, Stream
+from flask_hsmx_cluster.replication.failover.subscriptions import ApplyStalls, Stream
 
 
 def stream(position: int, errors: int) -> list[Stream]:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.table_schema import ColumnLayout, Layout, compare_layouts, fits_into
+from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout, compare_layouts, fits_into
 
 ID = ColumnLayout("id", "bigint", required=True)
 CODE = ColumnLayout("code", "character varying(20)")

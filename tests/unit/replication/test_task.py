@@ -5,10 +5,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow, verify, verify_task
-from flask_hsmx_cluster.replication.catalog import SchemaMismatch
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from tests.waiting import within
+from flask_hsmx_cluster.replication.checks import verify_task
+from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.resync import follow, verify
+from tests.support.waiting import within
 
 
 def connect(_name):

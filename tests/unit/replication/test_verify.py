@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.replication.checks.verify_task import result_as_json
 from flask_hsmx_cluster.replication.events import events_between
-from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
-from flask_hsmx_cluster.replication.verify_task import result_as_json
+from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult
 
 
 def test_result_with_many_differing_tables_fits_into_a_message() -> None:

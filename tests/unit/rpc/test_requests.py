@@ -9,9 +9,9 @@ from flask_hsmx_cluster.core.node.api import ListEvents
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest, handles
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest, arguments_of
 from flask_hsmx_cluster.core.rpc.schema import Components
+from flask_hsmx_cluster.core.values import between, keeps_unknown_keys, max_length, named
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.values import between, keeps_unknown_keys, max_length, named
-from tests.declarations import declarations, import_package
+from tests.support.declarations import declarations, import_package
 
 
 @named("Lamp")

@@ -7,7 +7,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest, Reply
-from flask_hsmx_cluster.values import write
+from flask_hsmx_cluster.core.values import write
 
 
 def receive(manager: object, wire_name: str, arguments: dict[str, Any]) -> Any:

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.linux.nftables import checked_address
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.linux import nftables
-from flask_hsmx_cluster.linux.nftables import checked_address
 from flask_hsmx_cluster.services import conntrack
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
@@ -22,7 +22,7 @@ from flask_hsmx_cluster.services.conntrackd_config import (
     render_configuration,
 )
 from flask_hsmx_cluster.services.conntrackd_config import packet_rules as rules
-from tests.waiting import STARVED, within
+from tests.support.waiting import STARVED, within
 
 LINKS = [
     {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"},

@@ -15,10 +15,10 @@ from typing import Any, ClassVar
 import pytest
 
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
-from flask_hsmx_cluster.linux import nftables
-from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.pppoe.pppd import Pppd
 from flask_hsmx_cluster.services import conntrack, hooks, managed_services, subprocesses
@@ -30,9 +30,9 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.orchestrator import Orchestrator
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.services.worker import ServicesWorker
-from tests.unit.services.test_order import LoggingParticipant
+from tests.support.waiting import within
+from tests.unit.services.test_orchestrator import LoggingParticipant
 from tests.unit.services.test_services import SLEEP, processes
-from tests.waiting import within
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import WorkerDown
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
+from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.services import manager
 from flask_hsmx_cluster.services.manager import ServicesManager
 from tests.unit.gateways import World

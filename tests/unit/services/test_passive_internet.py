@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.linux import nftables
 from flask_hsmx_cluster.services import passive_internet
 from flask_hsmx_cluster.services.passive_internet import PassiveInternet, PassiveInternetConfig, rules
-from tests.waiting import within
+from tests.support.waiting import within
 
 LINK = {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"}
 

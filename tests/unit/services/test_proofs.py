@@ -8,15 +8,15 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.linux.clock import boot_time_s
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.services import startable
 from flask_hsmx_cluster.services.config import Service, ServicesConfig
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import Hooks, Runner
 from flask_hsmx_cluster.services.interface import Participant, Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
+from tests.support.waiting import within
 from tests.unit.gateways import World
-from tests.waiting import within
 
 from .test_manager import create_manager
 

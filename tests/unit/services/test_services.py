@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Term
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Term
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
-from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
-from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.services import hooks as services_hooks
 from flask_hsmx_cluster.services.config import ServicesConfig, hook_from, service_from
 from flask_hsmx_cluster.services.health_checks import Checks
@@ -26,7 +26,7 @@ from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
-from tests.waiting import within
+from tests.support.waiting import within
 
 SLEEP = ["/bin/sleep", "3600"]
 

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.heartbeat.transport import UdpEnds
 from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable
-from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.heartbeat.transport import UdpEnds
-from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.settings import checks
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import World
 

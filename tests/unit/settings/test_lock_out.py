@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.model import Advanced, can_lock_out
+from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
 from flask_hsmx_cluster.core.settings.notify import Target
-from flask_hsmx_cluster.networks.config import Alias, Network, Route
-from flask_hsmx_cluster.settings.model import Advanced, can_lock_out
 from tests.unit.gateways import World
 
 from .test_rules import GOOD

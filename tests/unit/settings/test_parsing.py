@@ -8,10 +8,10 @@ from contextlib import suppress
 import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed, RequestRefused
-from flask_hsmx_cluster.interfaces import edit as interfaces_edit
-from flask_hsmx_cluster.networks import alias_import
-from flask_hsmx_cluster.networks import edit as networks_edit
+from flask_hsmx_cluster.network import alias_import
+from flask_hsmx_cluster.network import edit as networks_edit
 from flask_hsmx_cluster.settings import fields, parsing
+from flask_hsmx_cluster.settings import interface_edit as interfaces_edit
 
 PORTS = {"lan0", "back0"}
 

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.redaction import redacted, redacted_output, without_row_values
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.replication.connections import describe_apply_error
-from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.core.store.store import NodeStore
+from flask_hsmx_cluster.replication.postgres.connections import describe_apply_error
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
-from flask_hsmx_cluster.settings.redaction import redacted, redacted_output, without_row_values
 
 SECRET = "hunter2hunter2"
 

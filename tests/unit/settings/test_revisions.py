@@ -9,10 +9,10 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.settings import revisions
-from flask_hsmx_cluster.settings.model import Advanced, Node, Settings
-from flask_hsmx_cluster.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
+from flask_hsmx_cluster.core.settings.model import Advanced, Node, Settings
+from flask_hsmx_cluster.core.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
 
 A = "aa" * 16
 B = "bb" * 16

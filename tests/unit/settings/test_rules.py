@@ -10,8 +10,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.settings import addressing, rules
-from flask_hsmx_cluster.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP, from_dict, to_dict
+from flask_hsmx_cluster.core.settings import addressing
+from flask_hsmx_cluster.core.settings.model import (
+    Advanced,
+    Link,
+    LinkEnd,
+    Node,
+    Settings,
+    VirtualIP,
+    from_dict,
+    to_dict,
+)
+from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.settings.ports import own_addresses
 from tests.unit.gateways import port
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.linux import clock
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.linux import clock
 from flask_hsmx_cluster.settings import trial
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from flask_hsmx_cluster.settings.trial import Trials

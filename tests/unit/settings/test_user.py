@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster import user
-from flask_hsmx_cluster.decision import reasons
+from flask_hsmx_cluster.core.decision import reasons
+from flask_hsmx_cluster.core.rpc import user
 from tests.unit.gateways import Gateway, World
 
 REQUESTED = f"Became active in term 2: {reasons.REQUESTED}"

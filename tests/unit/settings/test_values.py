@@ -8,7 +8,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 import pytest
 
-from flask_hsmx_cluster.values import (
+from flask_hsmx_cluster.core.values import (
     OMIT_DEFAULT,
     Address,
     Interface,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import unit
 from flask_hsmx_cluster.installation.host_app import find_state_dir
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, read_saved, take_next

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.startup.config import AppConfig, take_next
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report

@@ -9,16 +9,16 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.linux.injection import CannotInject
+from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
+from flask_hsmx_cluster.core.settings.networks import Network
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.linux.injection import CannotInject
-from flask_hsmx_cluster.networks.config import Network
-from flask_hsmx_cluster.peer.rpc import NOT_UNDERSTOOD
 from flask_hsmx_cluster.uplink import manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
 from flask_hsmx_cluster.uplink.model import Step, Trace
 from flask_hsmx_cluster.uplink.peer_api import ExchangeUplinkReports
-from flask_hsmx_cluster.values import write
 from tests.unit.settings.test_rules import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])

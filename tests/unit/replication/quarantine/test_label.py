@@ -8,10 +8,10 @@ import pytest
 from sqlalchemy import Column, Integer, MetaData, String, Table
 
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.replication.declare import read
 from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.rules import Shared
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 
 def scope_of(declared: Shared) -> Scope:

@@ -1,1 +1,0 @@
-"""The node store: a gateway's persistent local state, in SQLite."""

@@ -1,0 +1,103 @@
+"""The agent's start-up configuration. It comes from the host's app, which the agent never loads."""
+
+from __future__ import annotations
+
+import json
+import logging
+import socket
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Annotated
+
+from sqlalchemy.engine import make_url
+from sqlalchemy.exc import ArgumentError
+
+from ..errors import ConfigError
+from .values import PortNumber, matches, one_of, read, write
+
+#: Default TCP port of PostgreSQL.
+POSTGRESQL = 5432
+
+
+@dataclass(frozen=True)
+class AgentConfig:
+    """Configuration of one agent. :meth:`flask_hsmx_cluster.config.Config.load` has validated the values.
+
+    :param state_dir: directory of the node store, the control socket and the lock.
+    :param control_socket: path of the Unix socket on which the agent is asked.
+    :param firmware_version: the host's firmware version, as text.
+    :param peer_path: URL path of the blueprint's peer endpoint, alike on both gateways.
+    :param pair_path: URL path of the blueprint's pairing endpoint, alike on both gateways.
+    :param http_port: TCP port on which this gateway's web app answers the peer.
+    :param heartbeat_port: UDP port of heartbeats.
+    :param allowed_uids: user ids that may use the control socket besides root and the agent's own.
+    :param database_url: URL of the host's database, or None.
+    :param node_name: the display name; the host name if empty.
+    :param log_level: name of a :mod:`logging` level.
+    :param scope: the replication scope as JSON; empty: nothing is replicated.
+    :param conntrack: the program conntrackd, which is looked for if it has no path; empty: connections are not tracked.
+    :param passive_internet: what a passive gateway reaches through the active one, as ``HOST:PORT``; empty: nothing.
+    :param synchronous: commits wait until both gateways have them, while both follow.
+    :param services: services and hooks that follow the role, in their JSON form; empty: there are none.
+    :param pppd: path of the program that dials PPPoE connections.
+    :param own_addresses: who sets own addresses of the section *Network interface*: ``agent``, or ``host``: the
+        firmware, which follows the file ``own-addresses.json``.
+    :param firewall: ``table``: the agent keeps packet rules that close what only the peer uses; ``off``.
+    :param files: directories that both gateways have, in their JSON form; empty: there are none.
+    :param https: address and port of this gateway's own HTTPS server; empty: not stated.
+    :param arbiter: a third party that gateways ask when they do not hear each other, in its JSON form; empty: none.
+    :param language: the language of e-mails.
+    """
+
+    refuses_unknown_keys = True
+
+    state_dir: Annotated[str, matches("/.*")]
+    control_socket: Annotated[str, matches("/.*")]
+    firmware_version: str
+    peer_path: str = "/network/cluster/peer"
+    pair_path: str = "/network/cluster/pair"
+    http_port: PortNumber = 80
+    heartbeat_port: PortNumber = 5555
+    allowed_uids: tuple[int, ...] = ()
+    database_url: str | None = None
+    node_name: str = ""
+    log_level: Annotated[str, one_of(*logging.getLevelNamesMapping())] = "INFO"
+    scope: str = ""
+    synchronous: bool = True
+    conntrack: str = ""
+    passive_internet: str = ""
+    services: str = ""
+    pppd: str = "/usr/sbin/pppd"
+    own_addresses: str = "agent"
+    firewall: str = "off"
+    files: str = ""
+    https: str = ""
+    arbiter: str = ""
+    language: str = "en"
+
+    def __post_init__(self) -> None:
+        if not self.node_name:
+            object.__setattr__(self, "node_name", socket.gethostname())
+
+    @property
+    def database_port(self) -> int:
+        """The TCP port of this gateway's PostgreSQL."""
+        with suppress(ArgumentError, ValueError):
+            url = make_url(self.database_url or "")
+            return url.port or int(str(url.query.get("port", POSTGRESQL)))
+        return POSTGRESQL
+
+    def to_json(self) -> str:
+        """Return the JSON that is passed to the agent's process."""
+        return json.dumps(write(self))
+
+    @classmethod
+    def from_json(cls, text: str | bytes) -> AgentConfig:
+        """Return the configuration from its JSON form; anything malformed raises :class:`ConfigError`."""
+        try:
+            return read(cls, json.loads(text))
+        except ValueError as error:
+            raise ConfigError(
+                f"The agent's configuration cannot be read: {error}",
+                "Start the agent with `flask cluster agent`.",
+            ) from None

@@ -1,0 +1,423 @@
+"""The active role: renew, announce, hand over, and yield to a better claim."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from . import reasons, tables
+from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, Renewed, Send
+from .evidence import PortEvidence
+from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
+from .tables import TieBreakInfo
+from .takeover import YIELD_TIMEOUT_S
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Offers and grants are repeated this often, s, for a lossy cable.
+HANDOVER_REPEAT_INTERVAL_S = 0.02
+#: A handover that has not succeeded by then has failed, s.
+HANDOVER_TIMEOUT_S = 0.5
+#: Minimum interval between events about a failed health failover, s.
+FAILURE_LOG_INTERVAL_S = 60.0
+#: A difference in reaching the reference addresses must last this long, s. Each gateway probes them once a second, so
+#: one notices a common fault earlier.
+REFERENCE_FAULT_DELAY_S = 3.0
+#: A gateway that has just released the role does not claim it again for this long, s.
+RECLAIM_DELAY_S = 1.0
+#: Announcements are repeated after these delays, s (locktime of neighbours is 1 s), then each refresh.
+REANNOUNCE_DELAYS_S = (1.1, 5.0)
+#: Minimum interval per port between announcements against a peer that answers too, s (hard case ``announcements``).
+DUPLICATE_ANNOUNCE_INTERVAL_S = 10.0
+
+
+@dataclass
+class Handover:
+    """The active's attempt to hand its role over."""
+
+    motive: HandoverReason
+    started: float
+    next_at: float
+    granted: bool = False
+    forced: bool = False
+
+
+class Active:
+    """The behaviour of an active gateway."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.handover: Handover | None = None
+        self.next_renew = NEVER
+        self.announce_at: list[float] = []
+        self.out_of_hold = False
+        self._split_brain_logged_at = self._failure_logged_at = -NEVER
+        self._worse_since: float | None = None  #: since when the peer has been healthier
+
+    def deadline(self) -> float:
+        """Return when the next renewal or announcement is due, s."""
+        return min(self.next_renew, self.announce_at[0] if self.announce_at else NEVER)
+
+    def on_heartbeat(self, beat: Heartbeat) -> None:
+        core = self.core
+        handover = self.handover
+        if beat.role is Role.ACTIVE:
+            self._resolve_split_brain(beat)
+        elif (
+            handover and beat.kind in (MessageType.READY, MessageType.NOT_READY) and beat.motive is not handover.motive
+        ):
+            pass  # it answers an earlier offer
+        elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
+            core.restart.on_confirmed()
+        elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
+            core.takeover.hand_over(reasons.GRANTED[handover.motive])
+        elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
+            reason = tables.why_not_ready(
+                handover.motive,
+                beat.causes,
+                frozenset(core.health.causes),
+                beat.listening,
+                beat.maintenance,
+                beat.role,
+                any(port.carrier for port in beat.ports),
+            ) or Sentence("it refused")
+            self.end_handover(
+                False, Sentence("%(peer)s cannot take over: %(reason)s", peer=core.plan.peer_name, reason=reason)
+            )
+        elif beat.kind is MessageType.BYE:
+            core.peer_lost = True
+            core.served_since = core.now
+            if beat.motive is HandoverReason.RESTART:
+                core.log_event(
+                    "peer_restarts", "info", Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name)
+                )
+            else:
+                core.log_event(
+                    "peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name)
+                )
+        else:
+            self.fail_over_if_unhealthy()
+
+    def step(self) -> None:
+        core = self.core
+        timing = core.plan.timing
+        if core.is_lease_expired(core.now):
+            core.step_down(Sentence("its lease expired"), Phase.LISTENING)
+            core.passive.listen_until = core.now + timing.lease_s / 2
+            return
+        if core.now >= self.next_renew:
+            self._renew()
+            core.send(MessageType.BEAT)
+        if self.announce_at and core.now >= self.announce_at[0]:
+            self.announce_at = self.announce_at[1:] or [core.now + timing.refresh_s]
+            core.emit(Announce(again=True))
+        if (
+            core.plan.peer
+            and not core.peer_lost
+            and core.peer_at is not None
+            and (core.now - core.peer_at > timing.path_down_s)
+        ):
+            core.peer_lost = True
+            core.served_since = core.now
+            core.log_event(
+                "peer_lost",
+                "warning",
+                Sentence("Heartbeats from %(peer)s have stopped", peer=core.plan.peer_name),
+                (core.describe_silence(), *core.arbiter.describe_reply()),
+            )
+
+    def renew_before_heartbeat(self) -> None:
+        """Renew with the regular heartbeat, so that the peer always knows when the lease ends.
+
+        The peer waits for that moment if heartbeats stop. An unreported renewal raises the outage from 60 to 280 ms.
+        """
+        core = self.core
+        timing = self.core.plan.timing
+        due_soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
+        if due_soon and not core.is_lease_expired(core.now):
+            self._renew()
+
+    def _renew(self) -> None:
+        self.next_renew = self.core.now + self.core.plan.timing.renew_s
+        if self.core.arbiter.has_recent_proof():
+            self.core.emit(Renew())
+
+    def start_renewing(self) -> None:
+        """Schedule renewals and announcements of the addresses that have just been claimed."""
+        self.next_renew = self.core.now + self.core.plan.timing.renew_s
+        self.announce_at = [self.core.now + delay for delay in REANNOUNCE_DELAYS_S]
+
+    def stop_renewing(self) -> None:
+        self.next_renew = NEVER
+        self.announce_at = []
+
+    def begin_handover(self, motive: HandoverReason, forced: bool = False) -> None:
+        core = self.core
+        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_INTERVAL_S, forced=forced)
+        core.emit(Send(MessageType.OFFER, motive=motive))
+
+    def step_handover(self, handover: Handover) -> None:
+        core = self.core
+        if core.now < handover.next_at:
+            return
+        handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S
+        if core.takeover.yielding:
+            return  # that step has its own timeout
+        timeout_s = HANDOVER_TIMEOUT_S + (YIELD_TIMEOUT_S if core.plan.data else 0) + core.takeover.services_timeout_s()
+        if core.now - handover.started > timeout_s:
+            text = (
+                Sentence("%(peer)s did not acknowledge the restart in time", peer=core.plan.peer_name)
+                if handover.motive is HandoverReason.RESTART
+                else Sentence("%(peer)s did not take over in time", peer=core.plan.peer_name)
+            )
+            self.end_handover(False, text)
+        elif not core.restart.agreed:
+            core.emit(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
+
+    def grant_or_abort(self, ok: bool, text: str) -> None:
+        """Grant the role if the peer has all writes (``ok``), or if this gateway is forced, stopping or unhealthy."""
+        handover = self.handover
+        if handover is None or handover.granted:
+            return
+        if ok or handover.forced or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
+            self._grant(handover)
+        else:
+            self.end_handover(
+                False,
+                Sentence(
+                    "%(peer)s has not confirmed the last writes: %(text)s", peer=self.core.plan.peer_name, text=text
+                ),
+            )
+
+    def _grant(self, handover: Handover) -> None:
+        """Release the addresses, then send the grant, so that two gateways never hold one address."""
+        core = self.core
+        handover.granted = True
+        handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S / 2
+        causes = frozenset(core.health.causes)
+        if handover.motive is HandoverReason.HEALTH:
+            core.damping.record_failover(core.now, causes)
+        elif handover.motive is HandoverReason.PREFERRED:
+            core.preference.on_granted()
+        else:
+            core.damping.release(causes)
+        core.step_down(
+            reasons.GRANTED[handover.motive],
+            Phase.FOLLOWING,
+            evidence=(
+                Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
+                *((tables.in_words(causes, core.plan),) if causes else ()),
+            ),
+            keep_handover=True,
+        )
+        core.passive.yield_until = core.now + RECLAIM_DELAY_S
+        core.emit(Send(MessageType.GRANT, motive=handover.motive))
+
+    def end_handover(self, ok: bool, text: str) -> None:
+        core = self.core
+        if self.handover:
+            core.emit(HandoverEnded(ok, text, core.now - self.handover.started))
+            requested = self.handover.motive is not HandoverReason.HEALTH  # health failovers are retried continually
+            if not ok and (requested or core.now - self._failure_logged_at > FAILURE_LOG_INTERVAL_S):
+                self._failure_logged_at = core.now
+                core.log_event("handover_failed", "warning", text)
+            before = self.handover
+            self.handover = None
+            core.restart.end()
+            if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
+                core.preference.on_refused()
+            if core.role is Role.ACTIVE and not ok:
+                core.takeover.roll_back()
+
+    def watch_health(self) -> None:
+        """Fail over to a healthier peer, and unblock causes that the active gateway no longer has."""
+        core = self.core
+        if not core.health.causes and not core.damping.uncured:
+            self._worse_since = None
+            return
+        if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
+            core.health.forget((REFUSED.kind,))  # the kernel may be asked again
+        if core.role is Role.ACTIVE:
+            answering = (index for index, port in enumerate(core.peer_ports()) if port.answered)
+            core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in answering}
+        if core.now - core.since > 10:
+            if core.role is Role.ACTIVE:
+                core.damping.uncured &= core.health.causes
+            elif core.peer is not None and core.peer.role is Role.ACTIVE:
+                core.damping.uncured &= core.peer.causes
+        self.fail_over_if_unhealthy()
+
+    def fail_over_if_unhealthy(self) -> None:
+        """A less healthy active hands over at once; equal health never moves the role."""
+        core = self.core
+        if (
+            not self._is_peer_healthier()
+            or core.role is not Role.ACTIVE
+            or core.renewed_at is None  # the addresses still wait for data and services
+            or self.handover
+            or not core.peer
+            or not core.is_peer_fresh()
+            or core.peer.role is not Role.PASSIVE
+            or core.peer.listening
+            or core.peer.maintenance
+        ):
+            return
+        self.begin_handover(HandoverReason.HEALTH)
+
+    def _is_peer_healthier(self) -> bool:
+        """Return whether the peer is healthier, and not only because it probed earlier or later."""
+        core = self.core
+        if not core.health.causes:  # the usual case, checked with each message
+            self._worse_since = None
+            return False
+        probed_causes = {Cause(CauseKind.NO_REFERENCE)}
+        blocked = core.damping.blocked_causes(core.now) - core.lan.ports_where_only_peer_hears_hosts()
+        restarting = core.health.restarting_causes(core.now)
+        mine = frozenset(core.health.causes) - blocked - restarting
+        theirs = core.lan.peer_causes() - restarting
+        mine -= {cause for cause in probed_causes if core.health.is_recovering(cause)}
+        if not mine or not tables.healthier(mine, theirs):
+            self._worse_since = None
+            return False
+        if self._worse_since is None:
+            self._worse_since = core.now
+        sure = (
+            tables.healthier(mine - probed_causes, theirs - probed_causes)
+            or core.now - self._worse_since >= REFERENCE_FAULT_DELAY_S
+        )
+        return sure and core.damping.allows(core.now, mine)
+
+    def _resolve_split_brain(self, beat: Heartbeat) -> None:
+        core = self.core
+        mine = TieBreakInfo(
+            core.has_served_guests(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node
+        )
+        theirs = TieBreakInfo.of(beat, core.plan.peer)
+        evidence = (
+            Sentence(
+                "terms: %(term)s on this gateway, %(theirs)s on %(peer)s",
+                theirs=beat.term,
+                peer=core.plan.peer_name,
+                term=core.term,
+            ),
+            Sentence(
+                "served guests in the meantime: this gateway %(served)s, %(peer)s %(theirs)s",
+                served=Sentence("yes") if mine.served else Sentence("no"),
+                peer=core.plan.peer_name,
+                theirs=Sentence("yes") if theirs.served else Sentence("no"),
+            ),
+        )
+        if tables.both_active_winner(mine, theirs) == core.plan.node:
+            if core.now - self._split_brain_logged_at > 1.0:
+                core.log_event(
+                    "both_active",
+                    "critical",
+                    Sentence("Both gateways were active (split-brain). This gateway stays active"),
+                    evidence,
+                )
+                core.emit(Announce())
+                self.announce_at = [core.now + delay for delay in REANNOUNCE_DELAYS_S]
+            self._split_brain_logged_at = core.now
+            core.send(MessageType.BEAT)
+        else:
+            core.step_down(
+                Sentence(
+                    "both gateways were active (split-brain), and %(peer)s had priority", peer=core.plan.peer_name
+                ),
+                Phase.FOLLOWING,
+                evidence,
+            )
+
+    def on_duplicate_address(self, port: PortEvidence) -> None:
+        """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
+        core = self.core
+        if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
+            core.step_down(
+                Sentence(
+                    "%(peer)s still answered on %(port)s after an unconfirmed takeover",
+                    peer=core.plan.peer_name,
+                    port=port.port,
+                ),
+                Phase.HOLDING,
+            )
+            core.passive.begin_hold()
+        elif core.now - core.since > core.plan.timing.interval_s and (
+            core.now - port.conflict_announced_at >= DUPLICATE_ANNOUNCE_INTERVAL_S
+        ):
+            port.conflict_announced_at = core.now
+            core.log_event(
+                "double",
+                "critical",
+                Sentence(
+                    "%(peer)s also answers for the virtual IP on %(port)s", peer=core.plan.peer_name, port=port.port
+                ),
+            )
+            core.emit(Announce())
+
+    def on_failover_requested(self, event: FailoverRequested) -> None:
+        core = self.core
+        if core.role is not Role.ACTIVE:
+            core.emit(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
+        elif not core.peer_up():  # a late heartbeat is no reason to refuse: the offer has its own timeout
+            core.emit(
+                HandoverEnded(
+                    False,
+                    Sentence("%(peer)s does not answer", peer=core.plan.peer_name or Sentence("The other gateway")),
+                    0.0,
+                )
+            )
+        elif self.handover is not None:
+            core.emit(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
+        elif core.renewed_at is None:
+            core.emit(
+                HandoverEnded(
+                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
+                )
+            )
+        elif (
+            event.motive is not HandoverReason.STOP
+            and (dead := core.lan.peer_dead_ports())
+            and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
+        ):
+            why = Sentence(
+                "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
+            )
+            core.emit(
+                HandoverEnded(
+                    False, Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why), 0.0
+                )
+            )
+        else:
+            self.begin_handover(event.motive, event.forced)
+
+    def on_lease_renewed(self, event: Renewed) -> None:
+        core = self.core
+        if core.role is not Role.ACTIVE:
+            return
+        if core.is_lease_expired(event.at):
+            # The renewal re-created a lapsed address: release it at once, and listen (hard case ``stalls``).
+            core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
+            core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
+        elif core.arbiter.is_renewal_too_late():
+            core.arbiter.step_down_unproven()
+        else:
+            if core.renewed_at is None:
+                core.health.forget((REFUSED.kind,))  # of an earlier term
+            core.renewed_at = event.at
+            core.leased_s = core.plan.timing.lease_s
+            if event.extended:
+                core.restart.on_address_lease_extended()
+
+    def on_addresses_refused(self, event: Refused) -> None:
+        """Leave the addresses to the peer, which claims as soon as it hears of it."""
+        core = self.core
+        if core.role is Role.ACTIVE:
+            core.health.report(REFUSED, True, core.now)
+            core.step_down(
+                Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason), Phase.WAITING
+            )
+            core.passive.wait_until = core.now + RECLAIM_DELAY_S
+            # By then the peer has noticed, and has claimed if it can.
+            core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.interval_s

@@ -1,0 +1,235 @@
+"""The optional arbiter: a gateway that does not hear its peer asks it for permission to serve.
+
+Gateways that hear each other never ask. :mod:`.tables` interprets the replies; docs/guarantees.md has the limits.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from . import tables
+from .events import ArbiterAnswered, AskArbiter, LeaveArbiter
+from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType, Phase, Role
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: An answer is waited for at most this long, s.
+REPLY_TIMEOUT_S = 1.0
+#: The active gateway asks after this much silence following the loss of a direct cable, s. The passive gateway probes
+#: first, so it asks later.
+CARRIER_LOSS_DELAY_S = 0.015
+#: Minimum gap between two probe rounds of the peer, s. A round that lasts ``UNANSWERED_ROUND_S`` was not answered.
+MIN_ROUND_GAP_S = 0.1
+UNANSWERED_ROUND_S = 0.011
+#: The phases in which a passive gateway may need the arbiter.
+IN_DOUBT = (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING)
+
+
+class Arbiter:
+    """Requests to the arbiter and their replies. The core runs its timers only if an arbiter is used."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.reply: ArbiterReply | None = None  #: the last reply since contact with the peer was lost
+        self.granted_at = -NEVER  #: send time of the last granted request
+        self.echoed_at = -NEVER  #: send time of the last message that the peer echoed
+        self._reply_at = self._asked_at = self._carrier_at = -NEVER
+        self._round_at = self._probed_at = -NEVER  #: first and last probe of the peer's last probe round
+        self._turn = 0
+        self._pending = False  #: a request is pending
+        self._may_hold_grant = False  #: the arbiter may hold a grant for this gateway
+        self.use = ArbiterUse.NONE  #: set with each plan; NONE in a cluster of one
+
+    def deadline(self) -> float:
+        """Return when the next request, its timeout, or stepping down without a proof is due."""
+        core = self.core
+        answer = self._asked_at + REPLY_TIMEOUT_S if self._pending else NEVER
+        if core.role is not Role.ACTIVE:
+            return answer
+        if not self.is_isolated():
+            assert core.peer_at is not None
+            carrier = self._carrier_at + CARRIER_LOSS_DELAY_S if self._carrier_at > core.peer_at else NEVER
+            return min(carrier, core.peer_at + core.plan.timing.suspect_s)
+        ask = NEVER if self._pending else self._asked_at + core.plan.timing.renew_s
+        return min(answer, ask, self._unproven_at() if self.use is ArbiterUse.REQUIRED else NEVER)
+
+    # Used by the roles ---------------------------------------------------------------------------------------
+
+    def may_serve(self) -> bool | None:
+        """Return whether this gateway may serve although it does not hear the peer; None: it is being asked.
+
+        A passive gateway asks only once it may claim. Otherwise one missed heartbeat could depose a healthy peer.
+        """
+        if self.core.role is Role.PASSIVE and self.core.now < self.earliest_claim_at():
+            return False
+        self._ask_if_due()
+        return self.verdict()
+
+    def verdict(self) -> bool | None:
+        """Like :meth:`may_serve`, but without sending a request."""
+        if self.use is ArbiterUse.NONE:
+            return True
+        if self.reply is None or not self._is_reply_fresh():
+            return None
+        return tables.may_serve_alone(self.reply, self.use is ArbiterUse.REQUIRED)
+
+    def earliest_claim_at(self) -> float:
+        """Return when a passive gateway may claim at the earliest where the arbiter is required, boot time in s.
+
+        An isolated active peer has released its addresses by then. Its last proof predates our last contact with it, or
+        this agent's start. A restarting peer keeps them for the time that it announced.
+        """
+        core = self.core
+        if self.use is not ArbiterUse.REQUIRED:
+            return -NEVER
+        given_up = max(core.peer_at or core.began, core.began) + core.plan.timing.give_up_s
+        return max(given_up, core.restart.peer_until + core.restart.peer_grace_s())
+
+    def is_isolated(self) -> bool:
+        """Return whether two-way contact with the peer is in doubt."""
+        core = self.core
+        timing = self.core.plan.timing
+        if core.peer_at is None or not core.is_peer_fresh():
+            return True
+        cut = self._carrier_at > core.peer_at and core.now >= self._carrier_at + CARRIER_LOSS_DELAY_S
+        unheard = self.echoed_at < self._round_at < self._probed_at - UNANSWERED_ROUND_S
+        return cut or unheard or core.now - self.echoed_at > timing.proof_s / 2
+
+    def is_role_secure(self) -> bool:
+        """Return whether this gateway can expect to stay active, so that commits may become asynchronous."""
+        return self.use is ArbiterUse.NONE or not self.is_isolated() or self.verdict() is True
+
+    def has_recent_proof(self) -> bool:
+        """Return whether the addresses may be renewed: where it is required, only with a recent proof."""
+        return self.use is not ArbiterUse.REQUIRED or self._unproven_s() <= self.core.plan.timing.proof_s
+
+    def is_renewal_too_late(self) -> bool:
+        """Return whether the last renewal was so late that the addresses could outlast the peer's wait."""
+        late_s = self._unproven_s() - self.core.plan.timing.proof_s
+        return self.use is ArbiterUse.REQUIRED and late_s > RENEWAL_LATE_S
+
+    def describe_reply(self) -> tuple[str, ...]:
+        """Return the last reply as evidence for the event log."""
+        if self.use is ArbiterUse.NONE or self.reply is None:
+            return ()
+        return (tables.describe_arbiter_reply(self.reply, self.core.plan.peer_name),)
+
+    # Events -------------------------------------------------------------------------------------------------
+
+    def on_reply(self, event: ArbiterAnswered) -> None:
+        core = self.core
+        if not self._pending or event.turn != self._turn:
+            return  # reply to an earlier request
+        self._pending = False
+        before = self.reply
+        self.reply = event.word
+        self._reply_at = core.now
+        if event.word is ArbiterReply.GRANTED:
+            self.granted_at = self._reply_at = event.at
+        if core.role is Role.PASSIVE:
+            core.passive.on_arbiter_reply()
+        elif before not in (None, event.word) and event.word is not ArbiterReply.DENIED:
+            self._log_availability()
+
+    def on_heartbeat(self, kind: MessageType, echo_at: float | None) -> None:
+        """Record a message of the peer. ``echo_at`` is the send time of the message that it echoes."""
+        if kind is MessageType.PROBE:
+            if self.core.now - self._probed_at > MIN_ROUND_GAP_S:
+                self._round_at = self.core.now
+            self._probed_at = self.core.now
+        if echo_at is not None:
+            self.echoed_at = max(self.echoed_at, echo_at)
+
+    def forget_peer(self) -> None:
+        """Count a change of peer as a proof: the new peer knows no other term."""
+        self.echoed_at = self.core.now
+
+    def on_carrier_lost(self) -> None:
+        """The carrier of a direct cable has gone: the peer's probe round begins now."""
+        self._carrier_at = self.core.now
+
+    # Timers -------------------------------------------------------------------------------------------------
+
+    def step(self) -> None:
+        """Run the arbiter's timers. This precedes the timers of the roles."""
+        core = self.core
+        if self._pending and core.now >= self._asked_at + REPLY_TIMEOUT_S:
+            self.on_reply(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
+        if core.role is Role.ACTIVE:
+            self._step_active()
+        elif core.phase not in IN_DOUBT:
+            self.leave()
+
+    def leave(self) -> None:
+        """Return the grant: contact is back, or this gateway does not serve."""
+        self.reply = None
+        self._pending = False
+        if self._may_hold_grant:
+            self._may_hold_grant = False
+            self.core.emit(LeaveArbiter())
+
+    def _step_active(self) -> None:
+        core = self.core
+        if not self.is_isolated():
+            self.leave()
+            return
+        allowed = self.may_serve()
+        if self.reply is ArbiterReply.DENIED and allowed is False:
+            core.step_down(
+                Sentence("the arbiter chose %(peer)s", peer=core.plan.peer_name),
+                Phase.WAITING,
+                (core.describe_silence(), *self.describe_reply()),
+            )
+        elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
+            self.step_down_unproven()
+
+    def step_down_unproven(self) -> None:
+        """Step down, because neither the peer nor the arbiter has confirmed the role."""
+        unproven = Sentence("no confirmation for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
+        self.core.step_down(
+            Sentence("neither %(peer)s nor the arbiter confirmed its role", peer=self.core.plan.peer_name),
+            Phase.WAITING,
+            (self.core.describe_silence(), unproven, *self.describe_reply()),
+        )
+
+    def _unproven_s(self) -> float:
+        return self.core.now - self._proven_at()
+
+    def _proven_at(self) -> float:
+        return max(self.echoed_at, self.granted_at)
+
+    def _unproven_at(self) -> float:
+        return self._proven_at() + self.core.plan.timing.proof_s + self.core.plan.timing.lease_s / 2
+
+    def _is_reply_fresh(self) -> bool:
+        return self.core.now - self._reply_at <= self.core.plan.timing.proof_s
+
+    def _ask_if_due(self) -> None:
+        """Send a request if the last reply is too old, or if an active gateway's grant is due for renewal."""
+        core = self.core
+        if self.use is ArbiterUse.NONE or self._pending:
+            return
+        renews = core.role is Role.ACTIVE and core.now >= self._asked_at + core.plan.timing.renew_s
+        if renews or self.reply is None or not self._is_reply_fresh():
+            self._turn += 1
+            self._pending = self._may_hold_grant = True
+            self._asked_at = core.now
+            core.emit(AskArbiter(self._turn))
+
+    def _log_availability(self) -> None:
+        core = self.core
+        granted = self.reply is ArbiterReply.GRANTED
+        goes_on = granted or self.use is not ArbiterUse.REQUIRED
+        core.log_event(
+            "arbiter",
+            "info" if granted else "warning",
+            Sentence("The arbiter answers again") if granted else Sentence("The arbiter has stopped answering"),
+            (
+                core.describe_silence(),
+                Sentence("this gateway stays active")
+                if goes_on
+                else Sentence("this gateway will soon have to stop serving"),
+            ),
+        )

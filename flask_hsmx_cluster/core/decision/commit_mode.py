@@ -1,0 +1,179 @@
+"""Decides whether commits wait for the peer: only while it is heard and its database keeps up."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from .events import FollowerSeen, SetSynchronous
+from .model import NEVER, MessageType
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Commits wait this long for a peer that lags or is silent, s.
+DEGRADE_AFTER_S = 0.4
+#: With slow heartbeats, a silent peer gets two intervals (one heartbeat may be lost) plus this time, s.
+SILENCE_MARGIN_S = 0.2
+#: Time for the peer to acknowledge asynchronous commits, s. Otherwise it could take over unaware of missing data.
+ACKNOWLEDGE_TIMEOUT_S = 0.2
+#: A request without an answer after this time was lost with the worker, s.
+REPLY_TIMEOUT_S = 2.0
+
+
+class DatabaseState:
+    """The core's view of the shared database, and the choice of its commit mode."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.writable = False
+        self.synchronous = False  #: a commit was seen waiting for the peer
+        self._may_wait = False  #: the database was told to make commits wait
+        self.degraded_since = core.start.degraded_since  #: when commits stopped waiting for the peer, or None
+        self.caught_up = False  #: the peer had all writes a moment ago
+        self._lost_since: float | None = None
+        self._requested_mode: bool | None = None
+        self._requested_at = NEVER
+        self._refused = self._released = False
+        self._consent_until = NEVER
+
+    def deadline(self) -> float:
+        """Return when commits stop waiting for the peer, s."""
+        waits = self._may_wait and self._requested_mode is not False and self.core.arbiter.is_role_secure()
+        if waits and self.core.peer_at is not None:
+            silent_at = NEVER if self._is_peer_restarting() else self.core.peer_at + self._silence_timeout_s()
+            return min(silent_at, self._consent_until)
+        return NEVER
+
+    def _silence_timeout_s(self) -> float:
+        return max(DEGRADE_AFTER_S, 2 * self.core.plan.timing.interval_s + SILENCE_MARGIN_S)
+
+    def _is_peer_restarting(self) -> bool:
+        """Return whether the peer's agent is restarting while its database still confirms commits."""
+        return self.core.restart.is_peer_restarting() and self.caught_up
+
+    def step(self) -> None:
+        core = self.core
+        silent = self._may_wait and core.peer_at is not None and core.now - core.peer_at >= self._silence_timeout_s()
+        if silent and not self._is_peer_restarting():
+            self._degrade(core.describe_silence())
+        self.switch_to_async_if_due()
+
+    def on_follower_report(self, event: FollowerSeen) -> None:
+        """Choose the commit mode from the peer's replication state."""
+        core = self.core
+        if not core.is_active() or not core.plan.peer:
+            return
+        self.caught_up = event.caught_up
+        lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
+        if self._refused or lost:  # retry only now: a full disk keeps refusing
+            self._requested_mode = None
+            self._refused = False
+        if not core.plan.synchronous:
+            core.behind = core.behind and not event.caught_up
+            if self._may_wait or not self._released:  # a previous agent's setting may be in force
+                self._request_mode(False)
+            return
+        if event.caught_up:
+            core.behind = False  # the peer's unreplicated writes are in its quarantine
+            self._lost_since = None
+            self._consent_until = NEVER
+            if not self.commits_wait_for_peer() and core.is_peer_fresh():
+                self._request_mode(True)
+        else:
+            if self._lost_since is None:
+                self._lost_since = core.now
+            if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S:
+                self._degrade(
+                    Sentence("its database is too slow")
+                    if event.streaming
+                    else Sentence("its database is not replicating")
+                )
+
+    def commits_wait_for_peer(self) -> bool:
+        """Return whether commits wait for the peer and will continue to."""
+        return self.synchronous and self.degraded_since is None
+
+    def on_commit_mode_set(self, on: bool | None) -> None:
+        """Record the commit mode that the database now keeps; None if it refused the change."""
+        if on is None:
+            self._refused = True
+            return
+        if self._requested_mode in (on, None):  # else a later request is under way
+            self._requested_mode = None
+        self._released = not on
+        self._may_wait = on or self._requested_mode is True
+        self.synchronous &= on
+
+    def on_test_commit(self, waited: bool) -> None:
+        """Count commits as synchronous only while test commits wait for the peer."""
+        core = self.core
+        if not self._may_wait or self._requested_mode is False:
+            return
+        if not waited:
+            if self.synchronous:
+                self.synchronous = False
+                self._announce_degraded(Sentence("PostgreSQL does not make commits wait"))
+            return
+        if self.commits_wait_for_peer() or self._consent_until != NEVER:
+            return
+        self.synchronous = True
+        since = self.degraded_since
+        self.degraded_since = None
+        details: tuple[str, ...] = ()
+        if since is not None:
+            seconds = f"{core.now - since:.0f}"
+            details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
+        core.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
+
+    def _degrade(self, why: str) -> None:
+        if self._requested_mode is False:
+            return
+        self._announce_degraded(why)
+        if self._consent_until == NEVER:
+            self._consent_until = self.core.now + ACKNOWLEDGE_TIMEOUT_S
+        self.switch_to_async_if_due()
+
+    def _announce_degraded(self, why: str) -> None:
+        core = self.core
+        if self.degraded_since is None:
+            self.degraded_since = core.now
+            core.log_event(
+                "degraded",
+                "critical",
+                Sentence("Writes are no longer confirmed by %(peer)s: %(why)s", peer=core.plan.peer_name, why=why),
+                (Sentence("term %(term)s", term=core.term), Sentence("new writes are stored on this gateway only")),
+            )
+            core.send(MessageType.BEAT)
+
+    def switch_to_async_if_due(self) -> None:
+        """Commit asynchronously once the peer knows of it or is unreachable (hard case ``degraded``)."""
+        core = self.core
+        if self._consent_until == NEVER or not self.core.arbiter.is_role_secure():
+            return
+        knows = core.peer is not None and core.peer.position == 0
+        if knows or not core.is_peer_fresh() or core.now >= self._consent_until:
+            self._consent_until = NEVER
+            self._request_mode(False)
+
+    def _request_mode(self, on: bool) -> None:
+        if self._requested_mode is not on:
+            self._requested_mode = on
+            self._requested_at = self.core.now
+            self._may_wait |= on
+            self.core.emit(SetSynchronous(on))
+
+    def forget_peer(self) -> None:
+        """Stop waiting for a peer that has left the cluster."""
+        self._lost_since = None
+        self.degraded_since = None
+        self._consent_until = NEVER
+        if self._may_wait:
+            self._request_mode(False)
+
+    def reset(self) -> None:
+        """Forget the state of the term that has ended."""
+        self.writable = self.synchronous = self._may_wait = self.caught_up = False
+        self.degraded_since = self._lost_since = self._requested_mode = None
+        self._consent_until = NEVER
+        self._refused = self._released = False

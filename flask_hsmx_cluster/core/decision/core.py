@@ -1,0 +1,634 @@
+"""The decision core of one gateway: events in, effects out.
+
+``handle()`` and ``wake()`` return effects, to be performed in order. ``deadline()`` says when to wake the core next.
+The roles are in :mod:`.active` and :mod:`.passive`, their decision tables in :mod:`.tables`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from ..i18n.sentence import Sentence
+from . import events, reasons, tables
+from .active import Active
+from .arbiter import Arbiter
+from .commit_mode import DatabaseState
+from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
+from .evidence import PathEvidence, PortEvidence
+from .failback import Failback
+from .failure_detection import PortMonitor, StallTracker
+from .graceful_restart import Restart, reported_lease_s
+from .health import FailoverDamping, Health
+from .model import (
+    JUST_STARTED,
+    NEVER,
+    NO_TERM,
+    ArbiterUse,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    Phase,
+    Plan,
+    PortInfo,
+    PortReport,
+    Role,
+    Start,
+    Term,
+)
+from .passive import Passive
+from .takeover import Takeover, Terms
+
+#: With this many working paths, heartbeats alternate between two halves of them. That saves a third of the agent's
+#: processor time, and each heartbeat still takes two independent paths.
+SPREAD_PATHS = 4
+#: A clone blocks claims for this long after its last proof of life, s (hard case ``clones``).
+CLONE_TIMEOUT_S = 5.0
+#: Retry interval of a claim when the term counter is exhausted, s.
+CLAIM_RETRY_INTERVAL_S = 60.0
+
+
+@dataclass(slots=True)  # each heartbeat reads its fields hundreds of times
+class Core:
+    """The decision state of one cluster member. ``began`` is the boot time at its start, s."""
+
+    plan: Plan
+    start: Start
+    began: float
+
+    role: Role = Role.PASSIVE
+    phase: Phase = Phase.LISTENING
+    term: Term = NO_TERM
+    since: float = 0.0
+    why: str = JUST_STARTED
+    maintenance: bool = False
+    health: Health = field(default_factory=Health)
+    damping: FailoverDamping = field(default_factory=FailoverDamping)
+    paths: dict[str, PathEvidence] = field(default_factory=dict)
+    ports: dict[str, PortEvidence] = field(default_factory=dict)
+    peer: Heartbeat | None = None
+    peer_at: float | None = None
+    peer_lost: bool = False
+    renewed_at: float | None = None
+    leased_s: float = 0.0  #: length of the last lease; the settings may have changed since
+    now: float = 0.0
+    served_since: float = 0.0
+    peer_was_active: bool = False
+    peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
+    behind: bool = False  #: the data may be older than the peer's
+    contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
+    heartbeat_due: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
+    #: revisions of the settings with the same ports and addresses as those in force
+    compatible_revisions: set[int] = field(default_factory=set)
+
+    data: DatabaseState = field(init=False)
+    takeover: Takeover = field(init=False)
+    lan: PortMonitor = field(init=False)
+    stalls: StallTracker = field(init=False)
+    restart: Restart = field(init=False)
+    preference: Failback = field(init=False)
+    arbiter: Arbiter = field(init=False)
+    active: Active = field(init=False)
+    passive: Passive = field(init=False)
+    terms: Terms = field(init=False)
+
+    _next_beat: float = 0.0
+    _beats: int = 0
+    _peer_asked_at: float = -NEVER
+    _clone_at: float = -NEVER
+    _out: list[Effect] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.now = self.since = self.served_since = self._next_beat = self.began
+        self.maintenance = self.start.maintenance
+        self.behind = self.plan.data and self.start.behind
+        self.data = DatabaseState(self)
+        self.takeover = Takeover(self)
+        self.lan = PortMonitor(self)
+        self.stalls = StallTracker(self)
+        self.restart = Restart(self)
+        self.preference = Failback(self)
+        self.arbiter = Arbiter(self)
+        self.active = Active(self)
+        self.passive = Passive(self, self.began + self.start.hold_s, self.start.adopt)
+        self.terms = Terms(self)
+        self.replan(self.plan, self.began)
+        if self.start.claim:
+            self.claim(reasons.CREATED, ())
+        elif self.start.adopt is not None:
+            self.passive.begin_probing(Sentence("its agent was restarted while the virtual IPs were still leased"))
+
+    # Called by the agent ---------------------------------------------------------------------------------
+
+    def replan(self, plan: Plan, now: float) -> None:
+        """Apply new settings. Evidence of remaining paths and ports is kept; that of a former peer is dropped."""
+        former = self.plan
+        self.plan = plan
+        self.now = now
+        self.arbiter.use = plan.arbiter if plan.peer else ArbiterUse.NONE
+        self.stalls.on_settings_applied()
+        if (former.preferred, former.preferred_delay_s) != (plan.preferred, plan.preferred_delay_s):
+            self.preference.on_setting_changed()
+        if former.peer != plan.peer:
+            self._forget_peer()
+        self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path) for path in plan.paths}
+        for path in plan.paths:
+            self.paths[path.name].path = path
+        self.ports = {name: self.ports.get(name) or PortEvidence(name, carrier_since=now) for name in plan.ports}
+        if (former.ports, former.further_ports) != (plan.ports, plan.further_ports):  # causes name ports by their index
+            self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN, CauseKind.ENSLAVED, CauseKind.UNREACHABLE))
+        if (former.ports, former.addresses) == (plan.ports, plan.addresses):
+            self.compatible_revisions.add(plan.revision)
+        else:
+            self.compatible_revisions = {plan.revision}
+            self.reset_probe_counts()
+            if (probing := self.passive.probing) is not None:  # it probed the old addresses
+                probing.sent = 0
+                probing.started = now
+                probing.next_at = now
+        self.active.next_renew = min(self.active.next_renew, now + plan.timing.renew_s)
+        self._next_beat = min(self._next_beat, now + plan.timing.interval_s)
+
+    def handle(self, event: Event, now: float) -> list[Effect]:
+        """Process one event and return its effects."""
+        if self.restart.over:
+            return []
+        self.now = max(self.now, now)
+        match event:
+            case events.Heard():
+                self._on_heartbeat(event)
+            case events.AddressSeen():
+                self.lan.on_address_seen(event)
+            case events.OtherHostSeen():
+                self.lan.on_other_host(event)
+            case events.CloneHeard():
+                self._on_clone_heard(event)
+            case events.ProbeNotSent():
+                if port := self.ports.get(event.port):
+                    port.record_unsent_probe(now)
+            case events.Carrier():
+                self.lan.on_carrier(event)
+            case events.Renewed():
+                self.active.on_lease_renewed(event)
+            case events.HealthReport():
+                self.health.report(event.cause, event.bad, now)
+                self.active.fail_over_if_unhealthy()
+            case events.Refused():
+                self.active.on_addresses_refused(event)
+            case events.FailoverRequested():
+                self.active.on_failover_requested(event)
+            case events.TakeOverRequested():
+                self.passive.take_over(event)
+            case events.FailbackBlocked():
+                self.preference.blocked = event.why
+            case events.SettingsExpected():
+                self.stalls.expect_settings()
+            case events.RestartRequested():
+                self.restart.begin(event)
+            case events.DataKept():
+                self.restart.on_write_lease_extended(event)
+            case events.MaintenanceSet():
+                self._on_maintenance_set(event)
+            case events.DataPromoted():
+                self.takeover.on_database_promoted(event)
+            case events.DataYielded():
+                self.takeover.on_database_yielded(event)
+            case events.FollowerSeen():
+                self.data.on_follower_report(event)
+            case events.SynchronousSet():
+                self.data.on_commit_mode_set(event.on)
+            case events.CommitSeen():
+                self.data.on_test_commit(event.waited)
+            case events.ServicesReady():
+                self.takeover.on_services_ready(event)
+            case events.ArbiterAnswered():
+                self.arbiter.on_reply(event)
+            case events.TermsReserved():
+                self.terms.on_reserved(event)
+        return self._drain()
+
+    def wake(self, now: float) -> list[Effect]:
+        """Do what is due. Call it at :meth:`deadline`, and after each batch of events."""
+        if self.restart.over:
+            return []
+        self.now = max(self.now, now)
+        self.heartbeat_due = now >= self._next_beat
+        if self.arbiter.use:
+            self.arbiter.step()
+        if self.heartbeat_due:
+            self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
+            self.lan.update_port_health()
+            self.active.watch_health()
+            if self.plan.preferred:
+                self.preference.step()
+            if self.role is Role.ACTIVE:
+                self.active.renew_before_heartbeat()
+            self._beats += 1
+            self.emit(Send(MessageType.BEAT, self._beat_paths()))
+        if self.now >= self.takeover.timeout_at:
+            self.takeover.on_timeout()
+        if self.plan.data:
+            self.data.step()
+        if self.now >= self.restart.timeout_at:
+            self.restart.on_write_lease_extended(events.DataKept(False))
+        if self.active.handover:
+            self.active.step_handover(self.active.handover)
+        if self.role is Role.ACTIVE:
+            self.active.step()
+        else:
+            self.passive.step()
+        return self._drain()
+
+    def deadline(self) -> float:
+        """Return the boot time at which :meth:`wake` must be called at the latest, s.
+
+        It is never in the past: work that a change of role or phase makes due must not count as a stall.
+        """
+        role: Active | Passive = self.active if self.role is Role.ACTIVE else self.passive
+        handover = self.active.handover
+        if self.restart.over:
+            return NEVER
+        handover_at = handover.next_at if handover else NEVER
+        arbiter_at = self.arbiter.deadline() if self.arbiter.use else NEVER
+        data_at = self.data.deadline() if self.plan.data else NEVER
+        return max(
+            self.now,
+            min(
+                self._next_beat,
+                role.deadline(),
+                handover_at,
+                arbiter_at,
+                data_at,
+                self.takeover.timeout_at,
+                self.restart.timeout_at,
+            ),
+        )
+
+    def recover_from_stall(self, gap_s: float, now: float) -> list[Effect]:
+        """Distrust all timers and listen again after the loop was frozen, starved or suspended.
+
+        A valid lease is kept (hard case ``agent_restart``). A lapsed one is never renewed (hard case ``stalls``).
+        """
+        if self.restart.over:
+            return []
+        self.now = max(self.now, now)
+        timing = self.plan.timing
+        self.passive.probing = self.passive.hold = self.passive.granted = None
+        self.active.end_handover(False, Sentence("This gateway's agent stalled during the failover"))
+        self.log_event(
+            "late",
+            "warning",
+            Sentence("This gateway's agent stalled for %(ms)s ms", ms=f"{gap_s * 1000:.0f}"),
+            (Sentence("the agent resets its timers and waits for heartbeats before it acts"),),
+        )
+        if self.role is Role.ACTIVE:
+            if self.renewed_at is None or self.is_lease_expired(now):
+                self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
+                self.passive.listen_until = now + max(3 * timing.interval_s, timing.lease_s / 2)
+        else:
+            self.phase = Phase.LISTENING
+            self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.interval_s)
+        self.passive.peer_passive_since = None
+        self._next_beat = self.passive.next_probe = now
+        return self._drain()
+
+    def is_lease_expired(self, at: float) -> bool:
+        """Return whether the lease of the addresses is over by that moment, boot time in s."""
+        return self.renewed_at is not None and at - self.renewed_at > self.leased_s
+
+    def beat(
+        self,
+        kind: MessageType,
+        motive: HandoverReason = HandoverReason.REQUEST,
+        port_info: Mapping[str, PortInfo] = {},
+        forwards: bool = False,
+    ) -> Heartbeat:
+        """Return the next message, with the agent's ``port_info`` by port and whether the kernel ``forwards``."""
+        holds = self.role is Role.ACTIVE and self.renewed_at is not None
+        left_s = self.restart.reported_left_s(kind, self.renewed_at if holds else None)
+        return Heartbeat(
+            kind=kind,
+            role=self.role,
+            term=self.term,
+            motive=HandoverReason.RESTART if self.restart.agreed else motive,
+            listening=self.phase is Phase.LISTENING,
+            maintenance=self.maintenance,
+            served=self.role is Role.ACTIVE and self.has_served_guests(),
+            synchronous=self.data.commits_wait_for_peer(),
+            spread=kind is MessageType.BEAT and bool(self._beat_paths()),
+            forwards=forwards,
+            lease_left_ms=int(left_s * 1000),
+            position=int(not self.behind),
+            revision=self.plan.revision,
+            arbiter=self.arbiter.use,
+            causes=frozenset(self.health.causes),
+            ports=tuple([self._port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]),
+        )
+
+    def _port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
+        passive = self.role is Role.PASSIVE
+        heard_at = port.peer_heard_at
+        return PortReport(
+            info.mac if info else bytes(6),
+            port.carrier,
+            holds,
+            port.strangers(self.now),
+            peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
+            unseen=passive and self.passive.is_address_unseen(port),
+            answered=passive and (port.answered_at or -NEVER) >= self.since,
+            replies=info is not None and info.replies,
+            mute=info is not None and info.mute,
+        )
+
+    # Events ---------------------------------------------------------------------------------------------
+
+    def _on_heartbeat(self, event: events.Heard) -> None:
+        beat = event.beat
+        path = self.paths.get(event.path)
+        if path is None:
+            return
+        if path.silent_s(self.now) > self.plan.timing.path_down_s:
+            path.beats.clear()  # an outage does not count as packet loss
+        path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
+        self.lan.on_heartbeat(path.path.port, beat)
+        self.arbiter.on_heartbeat(beat.kind, event.echo_at)
+        if beat.kind is MessageType.PROBE:
+            self._peer_asked_at = self.now
+            self.emit(Send(MessageType.ANSWER, (event.path,)))
+        if event.stale:
+            return  # the path works, but this is a copy, or a guest has delayed it and its sender may be dead
+        if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
+            self.stalls.record_silence(self.now - self.peer_at)
+        if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
+            self.contact_since = self.now
+        self.peer_at = self.now
+        if beat.kind is MessageType.BEAT:
+            self._align_next_heartbeat()
+        before = self.peer
+        self.peer = beat
+        self.lan.record_peer_macs()
+        self.terms.observe(beat.term)
+        if beat.revision not in self.compatible_revisions:  # the peer may have other addresses
+            self.reset_probe_counts()
+        if self.peer_lost:
+            self.peer_lost = False
+            self.log_event(
+                "peer_back",
+                "info",
+                Sentence(
+                    "Heartbeats from %(peer)s arrive again on %(path)s", peer=self.plan.peer_name, path=event.path
+                ),
+            )
+            if self.role is Role.ACTIVE:
+                self.emit(Announce())  # every regained contact is announced (keepalived #166)
+        if self.restart.on_heartbeat(beat):
+            return  # a shutdown notice is not a sign of life
+        self.passive.end_suspicion(event.path)
+        if beat.role is Role.ACTIVE:
+            self.peer_was_active = True
+            self.peer_synchronous = beat.synchronous
+            if self.role is Role.PASSIVE:
+                was_behind = self.behind
+                self.behind = self.plan.data and not beat.synchronous
+                if self.behind and not was_behind:
+                    self.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
+                self.data.degraded_since = None
+            self.passive.peer_passive_since = None
+            self.passive.peer_lease_until = self.now + reported_lease_s(beat)
+        elif self.phase is Phase.LISTENING:
+            self.passive.peer_passive_since = None  # this gateway may not claim yet
+        elif (
+            self.passive.peer_passive_since is None
+            or before is None
+            or (before.role, before.listening) != (beat.role, beat.listening)
+        ):
+            self.passive.peer_passive_since = self.now
+        if self.role is Role.ACTIVE:
+            if self.plan.data:
+                self.data.switch_to_async_if_due()
+            self.active.on_heartbeat(beat)
+        else:
+            self.passive.on_heartbeat(beat)
+
+    def _on_clone_heard(self, event: events.CloneHeard) -> None:
+        first = not self.is_clone_alive()
+        self._clone_at = self.now
+        if first:
+            self.log_event(
+                "clone_alive",
+                "critical",
+                Sentence("Another machine with this gateway's identity is running"),
+                (
+                    Sentence("it answered this gateway's challenge on %(path)s", path=event.path),
+                    Sentence(
+                        "this gateway does not take over while the clone is running; if it is already active, "
+                        "it stays active"
+                    ),
+                ),
+            )
+
+    def is_clone_alive(self) -> bool:
+        """Return whether a clone was recently proven alive. It could claim at the same time."""
+        return self.now - self._clone_at < CLONE_TIMEOUT_S
+
+    def _on_maintenance_set(self, event: events.MaintenanceSet) -> None:
+        if self.maintenance != event.on:
+            self.maintenance = event.on
+            self.log_event(
+                "maintenance", "info", Sentence("Maintenance started") if event.on else Sentence("Maintenance ended")
+            )
+            self.send(MessageType.BEAT)
+
+    # Used by the roles ----------------------------------------------------------------------------------
+
+    def step_down(self, why: str, phase: Phase, evidence: tuple[str, ...] = (), keep_handover: bool = False) -> None:
+        self.takeover.release()
+        self.arbiter.leave()
+        self.role = Role.PASSIVE
+        self.phase = phase
+        self.why = why
+        self.since = self.now
+        self.renewed_at = None
+        self.active.stop_renewing()
+        self.active.out_of_hold = False
+        self.passive.probing = self.passive.hold = None
+        self.passive.wait_logged = False
+        if not keep_handover:
+            self.active.end_handover(False, Sentence("This gateway became passive: %(why)s", why=why))
+        self.passive.peer_passive_since = None
+        self.passive.next_probe = self.now
+        self.reset_probe_counts()
+        self.log_event(
+            "passive",
+            "warning" if not keep_handover else "info",
+            Sentence("Became passive: %(why)s", why=why),
+            evidence,
+        )
+        if not keep_handover:
+            self.send(MessageType.BEAT)
+
+    def reset_probe_counts(self) -> None:
+        """Discard unanswered probes: they say nothing about the peer's present state."""
+        for port in self.ports.values():
+            port.reset_probe_count()
+
+    def claim(
+        self,
+        why: str,
+        evidence: tuple[str, ...],
+        term: Term | None = None,
+        out_of_hold: bool = False,
+        released: bool = False,
+        motive: HandoverReason | None = None,
+    ) -> None:
+        """Become active.
+
+        :param motive: why the peer has handed the role over, if it has.
+        :param released: the peer stopped its active-only services before it handed over.
+        """
+        if term is None:
+            if self.terms.is_exhausted():
+                self._refuse_claim()
+                return
+            term = self.terms.allocate()
+        self.role = Role.ACTIVE
+        self.phase = Phase.LEADING
+        self.term = term
+        self.why = why
+        self.since = self.now
+        self.passive.probing = self.passive.hold = self.passive.granted = None
+        self.passive.settled = True
+        self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
+        self.active.out_of_hold = out_of_hold
+        self.served_since = self.now
+        self.renewed_at = None
+        if term != self.start.adopt:
+            self.preference.on_term_started(motive)
+        self.active.stop_renewing()  # until the addresses are claimed
+        # A hold lasts a whole lease, and no service outlives its agent that long.
+        self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
+        self.send(MessageType.BEAT)
+        self.log_event(
+            "active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence
+        )
+        if not self.terms.is_reserved(term):
+            self.log_event(
+                "term_not_on_disk",
+                "critical",
+                Sentence("Term %(term)s could not be reserved on disk before the takeover", term=term),
+            )
+        self.terms.observe(term)
+
+    def _refuse_claim(self) -> None:
+        """Stay passive when the term counter is exhausted: a reused term could override a later one."""
+        self.log_event(
+            "terms_used_up",
+            "critical",
+            Sentence("This gateway cannot become active: the term counter is exhausted"),
+            (Sentence("remove both gateways from the cluster and create it again to reset the counter"),),
+        )
+        self.phase = Phase.WAITING
+        self.passive.probing = self.passive.hold = self.passive.granted = None
+        self.passive.wait_until = self.passive.yield_until = self.now + CLAIM_RETRY_INTERVAL_S
+
+    def _forget_peer(self) -> None:
+        """Forget a former peer, except its term: later terms must stay above it."""
+        self.peer = None
+        self.peer_at = None
+        self.peer_lost = False
+        self.peer_was_active = False
+        self.peer_synchronous = None
+        self.behind = False
+        self.data.forget_peer()
+        self.restart.peer_until = -NEVER
+        self.paths.clear()
+        for port in self.ports.values():
+            port.forget_peer()
+        self.arbiter.forget_peer()
+        self.active.end_handover(False, Sentence("The other gateway has left the cluster"))
+        self.passive.forget_peer()
+
+    def _align_next_heartbeat(self) -> None:
+        """Send our heartbeat on receiving the peer's if it is due soon, so that one wake-up serves both.
+
+        Waking up costs ten times as much as the work itself. The first sender wakes twice, so the next heartbeat is
+        slightly early and the gateways may take turns. A longer lead would hide packet loss from the peer's estimate.
+        """
+        interval_s = self.plan.timing.interval_s
+        if self._next_beat - self.now < interval_s / 2:
+            self._next_beat = self.now - interval_s / 100
+
+    def _beat_paths(self) -> tuple[str, ...]:
+        """Return the paths of the present heartbeat: half of them in turn while each is heard, else all (empty).
+
+        A peer that sends probes is missing our heartbeats, so it gets them on every path.
+        """
+        quiet_s = self.plan.timing.path_down_s
+        if len(self.paths) < SPREAD_PATHS or self.now - self._peer_asked_at < quiet_s:
+            return ()
+        for path in self.paths.values():
+            if path.heard_at is None or self.now - path.heard_at > quiet_s:
+                return ()
+        return tuple(self.paths)[self._beats % 2 :: 2]
+
+    def is_active(self) -> bool:
+        return self.role is Role.ACTIVE
+
+    def has_served_guests(self) -> bool:
+        return any(
+            port.stranger_at is not None and port.stranger_at >= self.served_since for port in self.ports.values()
+        )
+
+    def is_peer_fresh(self) -> bool:
+        """Return whether the peer was heard on any path within the time that starts a suspicion."""
+        return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
+
+    def peer_up(self) -> bool:
+        """Return whether the peer is shown as reachable, although a heartbeat may be late."""
+        recent = self.peer_at is not None and self.now - self.peer_at <= self.plan.timing.path_down_s
+        return recent and not self.peer_lost
+
+    def peer_mac(self, name: str) -> bytes:
+        """Return the peer's MAC on a port: as it signed it, or as it was last known; b"" if never."""
+        index = self.plan.ports.index(name)
+        if index < len(reports := self.peer_ports()):
+            return reports[index].mac
+        if signed := self.ports[name].signed_mac:  # the plan's is as old as the settings
+            return signed
+        return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
+
+    def peer_ports(self) -> tuple[PortReport, ...]:
+        """Return the peer's last port reports; empty if it has other ports or addresses."""
+        return self.peer.ports if self.peer and self.peer.revision in self.compatible_revisions else ()
+
+    def probe_addresses(self) -> None:
+        for port in self.ports.values():
+            if port.carrier:
+                port.record_probe(self.now)
+        self.emit(ProbeAddresses())
+
+    def required_probes(self) -> int:
+        """Return how many consecutive unanswered probes count as silence."""
+        to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
+        lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
+        return tables.questions(lost, self.plan.timing.round_probes)
+
+    def describe_silence(self) -> str:
+        if self.peer_at is None:
+            return Sentence("no heartbeat had ever arrived")
+        return Sentence("no heartbeat on any link for %(ms)s ms", ms=f"{(self.now - self.peer_at) * 1000:.0f}")
+
+    def send(self, kind: MessageType) -> None:
+        self.emit(Send(kind))
+
+    def log_event(self, kind: str, severity: Severity, text: str, evidence: tuple[str, ...] = ()) -> None:
+        self.emit(Note(kind, severity, text, evidence))
+
+    def emit(self, effect: Effect) -> None:
+        self._out.append(effect)
+
+    def _drain(self) -> list[Effect]:
+        out = self._out
+        self._out = []
+        return out

@@ -1,0 +1,120 @@
+"""Failback: the role returns to the preferred gateway once that has been healthy for a delay.
+
+The active gateway runs the timer. Throughout the delay the peer must be heard, healthy, out of maintenance and have
+every write. A failback that fails or lasts less than a day doubles the delay (hard case ``reboots``). An operator's
+failover suspends failback until the role moves again or the setting changes.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from . import tables
+from .model import NEVER, HandoverReason, Role
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: A failback has succeeded if the preferred gateway keeps the role this long, s.
+STABLE_PERIOD_S = 24 * 3600.0
+#: The delay is not doubled beyond this, s.
+MAX_DELAY_S = 24 * 3600.0
+#: Lasting reasons against a failback. They are looked up with each heartbeat, so they are built once.
+REQUESTED = Sentence("an operator requested the last failover")
+IN_MAINTENANCE = Sentence("a gateway is in maintenance")
+
+
+class Failback:
+    """The timer that hands the role back to a preferred peer."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        #: an operator requested this term
+        self.asked = core.start.asked
+        #: why failovers are blocked; "" if they are not
+        self.blocked = ""
+        #: consecutive failbacks that did not last
+        self.failed = 0
+        self._healthy_since: float | None = None
+        self._returned_at = -NEVER
+
+    def is_applicable(self) -> bool:
+        """Return whether this gateway is active although the peer is preferred."""
+        plan = self.core.plan
+        return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
+
+    def delay_s(self) -> float:
+        """Return how long the peer must be healthy before a failback, s."""
+        delay_s = self.core.plan.preferred_delay_s
+        return max(delay_s, min(delay_s * 2.0**self.failed, MAX_DELAY_S))
+
+    def left_s(self) -> float | None:
+        """Return how long until the role is handed back, s; None if the timer is not running."""
+        if not self.is_applicable() or self._healthy_since is None:
+            return None
+        return max(0.0, self._healthy_since + self.delay_s() - self.core.now)
+
+    def blocking_reason(self) -> str:
+        """Return why the timer is not running; "" if it does."""
+        core = self.core
+        peer = self.core.peer
+        if self.asked:
+            return REQUESTED
+        if self.blocked:
+            return self.blocked
+        if core.maintenance or (peer is not None and peer.maintenance):
+            return IN_MAINTENANCE
+        if peer is None or core.peer_lost or not core.is_peer_fresh():
+            return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
+        if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
+            return Sentence("the roles are still changing")
+        if causes := core.lan.peer_causes():
+            return Sentence(
+                "%(peer)s is not healthy: %(causes)s",
+                peer=core.plan.peer_name,
+                causes=tables.in_words(causes, core.plan),
+            )
+        if core.plan.data and not (core.data.commits_wait_for_peer() if core.plan.synchronous else core.data.caught_up):
+            return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
+        return ""
+
+    def step(self) -> None:
+        """Run the timer with each heartbeat, and hand over when the delay has passed."""
+        core = self.core
+        if not self.is_applicable() or self.blocking_reason():
+            self._healthy_since = None
+        elif self._healthy_since is None:
+            self._healthy_since = core.now
+        elif self.left_s() == 0 and core.active.handover is None:
+            self._healthy_since = None
+            core.active.begin_handover(HandoverReason.PREFERRED)
+
+    def on_granted(self) -> None:
+        """Record the time of a failback."""
+        self._returned_at = self.core.now
+
+    def on_refused(self) -> None:
+        """Count a failback that the peer refused."""
+        self.failed += 1
+
+    def on_term_started(self, motive: HandoverReason | None) -> None:
+        """Update the failback state when this gateway becomes active.
+
+        :param motive: why the role was handed over; None: it was taken.
+        """
+        self.asked = motive is HandoverReason.REQUEST
+        self._healthy_since = None
+        lasted_s = self.core.now - self._returned_at
+        self._returned_at = -NEVER
+        if lasted_s > STABLE_PERIOD_S:
+            self.failed = 0
+        elif not self.asked:
+            self.failed += 1
+
+    def on_setting_changed(self) -> None:
+        """Reset after a change of the setting."""
+        self.asked = False
+        self.failed = 0
+        self._healthy_since = None
+        self._returned_at = -NEVER

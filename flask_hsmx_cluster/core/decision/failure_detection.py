@@ -1,0 +1,234 @@
+"""Failure detection: whether silence means a dead gateway, a broken guests' network, or a stall."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from .events import AddressSeen, Announce, Carrier, OtherHostSeen
+from .model import NEVER, Cause, CauseKind, Heartbeat, MessageType, Phase, Role
+
+if TYPE_CHECKING:
+    from .core import Core
+    from .evidence import PortEvidence
+
+#: Minimum interval per port between announcements against a conflict, s (hard case ``announcements``).
+CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
+#: The peer is absent from a port after this many intervals. A path may carry only every second heartbeat.
+MISSED_BEATS = 2.5
+#: The peer's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
+MAC_SIGNING_TIMEOUT_S = 3.0
+#: Unsigned MACs kept per port. One is enough for an alarm, and a guest can forge any number.
+MAX_UNSIGNED = 8
+#: The dead time is longer than the longest stall seen by this factor.
+STALL_MARGIN = 1.25
+#: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow failovers forever.
+MAX_STALL_AGE_S = 3600.0
+#: Announced settings arrive within this time, s. The peer has 12 s to apply a change.
+SETTINGS_TIMEOUT_S = 15.0
+
+
+class PortMonitor:
+    """Turns what is seen on the ports into evidence (:mod:`.evidence`) and health."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+
+    def on_heartbeat(self, name: str, beat: Heartbeat) -> None:
+        """Record a message of the peer, if it arrived on a watched port."""
+        core = self.core
+        port = core.ports.get(name)
+        if port is not None:
+            port.peer_heard_at = core.now
+            port.neighbours.record_peer(core.now, MISSED_BEATS * core.plan.timing.interval_s)
+            port.record_traffic(core.now)
+            index = core.plan.ports.index(name)
+            if beat.revision in core.compatible_revisions and index < len(beat.ports) and beat.ports[index].peer_seen:
+                port.both_ways_at = core.now
+
+    def on_carrier(self, event: Carrier) -> None:
+        """Handle a carrier change of a watched port or a direct cable."""
+        core = self.core
+        core.restart.on_carrier(event.port, event.up)
+        port = core.ports.get(event.port)
+        if port is not None:
+            was = port.carrier
+            port.set_carrier(event.up, core.now)
+            index = core.plan.ports.index(event.port)
+            if not event.up:
+                core.health.report(Cause(CauseKind.NO_CARRIER, index), True, core.now)
+                if was:
+                    core.send(MessageType.BEAT)
+                core.active.fail_over_if_unhealthy()
+            elif not was and core.role is Role.ACTIVE:
+                core.emit(Announce())
+        if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
+            core.arbiter.on_carrier_lost()
+            if core.phase is Phase.FOLLOWING and core.passive.probing is None:
+                core.passive.begin_probing(Sentence("%(port)s lost its carrier", port=event.port), sure=True)
+
+    def on_address_seen(self, event: AddressSeen) -> None:
+        """Handle an answer for a virtual IP, from the peer or a foreign device."""
+        core = self.core
+        port = core.ports.get(event.port)
+        if port is None:
+            return
+        if event.mac == (core.peer_mac(event.port) or event.mac) and core.plan.peer:
+            port.answered(core.now)
+            if core.role is Role.ACTIVE and core.active.handover is None and not core.passive.adopting:
+                core.active.on_duplicate_address(port)
+        elif not port.is_former_peer_mac(event.mac, core.now):
+            if event.mac == port.conflict_mac and port.conflict(core.now):
+                port.conflict_at = core.now
+            elif len(port.unsigned) < MAX_UNSIGNED:
+                port.unsigned.setdefault(event.mac, (core.now, event.address))
+            self._report_conflicts(port)
+            if core.role is Role.ACTIVE and core.now - port.conflict_announced_at >= CONFLICT_ANNOUNCE_INTERVAL_S:
+                port.conflict_announced_at = core.now
+                core.emit(Announce())
+
+    def record_peer_macs(self) -> None:
+        """Record the MACs that the peer has signed in its latest message."""
+        for port, report in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
+            # The same MAC again changes nothing, unless it may clear a conflict.
+            if (report.mac != port.signed_mac or port.unsigned or port.conflict_mac) and any(report.mac):
+                port.record_signed_mac(report.mac, self.core.now)
+
+    def _report_conflicts(self, port: PortEvidence) -> None:
+        """Report a MAC as foreign once the peer has had time to sign it. Only the alarm is delayed."""
+        core = self.core
+        for mac, (seen_at, address) in list(port.unsigned.items()):
+            if core.now - seen_at < MAC_SIGNING_TIMEOUT_S and (core.is_peer_fresh() or core.phase is Phase.LISTENING):
+                continue
+            del port.unsigned[mac]
+            if not port.conflict(core.now):
+                core.log_event(
+                    "conflict",
+                    "critical",
+                    Sentence(
+                        "Another device (%(mac)s) uses %(address)s on %(port)s",
+                        mac=mac.hex(":"),
+                        address=address,
+                        port=port.port,
+                    ),
+                    (
+                        Sentence(
+                            "the MAC address belongs to neither gateway; it delays no failover, and the active "
+                            "gateway announces the address again"
+                        ),
+                    ),
+                )
+            port.conflict_at = core.now
+            port.conflict_mac = mac
+
+    def on_other_host(self, event: OtherHostSeen) -> None:
+        """Record a frame from a third host."""
+        port = self.core.ports.get(event.port)
+        if port is not None and not port.is_former_peer_mac(event.mac, self.core.now):
+            port.record_other_host(event.mac, self.core.now)
+
+    def update_port_health(self) -> None:
+        """Recompute the health of this gateway's ports."""
+        core = self.core
+        for index, port in enumerate(core.ports.values()):
+            if port.unsigned:
+                self._report_conflicts(port)
+            if core.health.causes or not port.carrier:  # good results change nothing on a healthy gateway
+                no_carrier = Cause(CauseKind.NO_CARRIER, index)
+                unproven = no_carrier in core.health.causes and not port.passes_traffic()
+                core.health.report(no_carrier, not port.carrier or unproven, core.now)
+            port.track_peer_cut_off(core.now, core.plan.timing.interval_s, core.contact_since)
+            unseen = (
+                core.role is Role.ACTIVE
+                and core.renewed_at is not None  # the addresses may still wait for data and services
+                and core.peer is not None
+                and core.is_peer_fresh()
+                and index < len(core.peer_ports())
+                and core.peer_ports()[index].unseen
+                and not port.peer_was_cut_off(core.now, core.plan.timing.interval_s)
+            )
+            if unseen or core.health.causes:
+                core.health.report(Cause(CauseKind.UNSEEN, index), unseen, core.now)
+
+    def ports_where_only_peer_hears_hosts(self) -> frozenset[Cause]:
+        """Return UNSEEN for each port on which only the peer hears other hosts."""
+        reports = self.core.peer_ports()
+        return frozenset(
+            Cause(CauseKind.UNSEEN, index)
+            for index, port in enumerate(self.core.ports.values())
+            if index < len(reports) and reports[index].strangers and not port.strangers(self.core.now)
+        )
+
+    def peer_dead_ports(self) -> list[str]:
+        """Return the ports on which guests could not reach the peer, which cannot know it."""
+        core = self.core
+        down_s = core.plan.timing.path_down_s  # a silence that no loss explains
+        return [name for name, port in core.ports.items() if port.hears_neighbours_but_not_peer(core.now, down_s)]
+
+    def peer_causes(self) -> frozenset[Cause]:
+        """Return the peer's faults: those it reports and those observed here.
+
+        Observations are ignored if only the peer reaches a reference address: our port may be in the wrong network.
+        """
+        core = self.core
+        reported = core.peer.causes if core.peer else frozenset()
+        if Cause(CauseKind.NO_REFERENCE) in core.health.causes - reported:
+            return reported
+        return reported | {Cause(CauseKind.UNSEEN, core.plan.ports.index(name)) for name in self.peer_dead_ports()}
+
+
+class StallTracker:
+    """Extends the dead time while the peer's machine may be stalled, or may have other addresses."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.longest_s = 0.0
+        self.at = -NEVER  #: when one was seen last, boot time in s
+        self._expects_settings_until = -NEVER
+
+    def dead_time_s(self) -> float:
+        """Return the minimum silence before a claim: longer than any stall seen (hard case ``stalls``).
+
+        It is a whole lease if the peer may have other addresses, because probes prove nothing then.
+        """
+        core = self.core
+        if core.now < self._expects_settings_until:
+            return core.plan.timing.lease_s
+        if core.now - self.at > MAX_STALL_AGE_S:
+            self.longest_s = 0.0
+        if core.peer is not None and core.peer.revision not in core.compatible_revisions:
+            return core.plan.timing.lease_s
+        return min(self.longest_s * STALL_MARGIN, core.plan.timing.lease_s)
+
+    def expect_settings(self) -> None:
+        """Use a longer dead time, because the peer is about to change its addresses."""
+        self._expects_settings_until = self.core.now + SETTINGS_TIMEOUT_S
+
+    def on_settings_applied(self) -> None:
+        """End the longer dead time: this gateway now probes the new addresses too."""
+        self._expects_settings_until = -NEVER
+
+    def record_silence(self, silent_s: float) -> None:
+        """Record a stall if the peer resumes its term after ``silent_s``, and its kernel was silent too."""
+        core = self.core
+        timing = core.plan.timing
+        stood_still = timing.suspect_s < silent_s < timing.lease_s and any(
+            port.carrier and port.unanswered >= core.required_probes() for port in core.ports.values()
+        )
+        if not stood_still:
+            return
+        self.at = core.now
+        if silent_s > self.longest_s:
+            self.longest_s = silent_s
+            core.log_event(
+                "stall",
+                "warning",
+                Sentence(
+                    "%(peer)s's machine stalled for %(ms)s ms", peer=core.plan.peer_name, ms=f"{silent_s * 1000:.0f}"
+                ),
+                (
+                    Sentence(
+                        "a takeover now requires %(ms)s ms without heartbeats", ms=f"{self.dead_time_s() * 1000:.0f}"
+                    ),
+                ),
+            )

@@ -1,0 +1,214 @@
+"""Graceful restart of an agent: the addresses stay, and the peer waits.
+
+The active gateway asks first. If the peer agrees, or there is no peer, it extends the write lease and the address
+lease, and sends a shutdown notice with the duration. If the peer is silent, one ordinary lease must suffice. The new
+process continues the term (hard case ``agent_restart``); meanwhile the kernel answers for the addresses. The peer takes
+over if the new process is late or the machine dies.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from .events import DataKept, Extend, HandoverEnded, KeepData, RestartRequested, Send
+from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Time allowed for the new process, s: default, minimum and maximum.
+RESTART_S = 15
+MIN_RESTART_S = 5
+MAX_RESTART_S = 60
+#: Timeout for extending the write lease, s. After it, the database refuses writes until the new agent runs.
+EXTEND_TIMEOUT_S = 0.3
+#: Longest time from offer to shutdown notice, s. A peer that misses the notice waits this much longer.
+OFFER_MARGIN_S = 2.0
+#: The refusal if neither the peer nor a required arbiter confirms this gateway.
+UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
+#: The shutdown notice is sent this many times over every path.
+SHUTDOWN_NOTICES = 3
+
+
+def reported_lease_s(beat: Heartbeat) -> float:
+    """Return the remaining lease that the peer reports, capped at the longest possible lease, s."""
+    return min(beat.lease_left_ms / 1000, MAX_RESTART_S + OFFER_MARGIN_S)
+
+
+class Restart:
+    """This gateway's restart, and the peer's."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        #: how long the new process may take, s; 0 if no restart is under way here
+        self.within_s = 0.0
+        #: the peer has said that it waits
+        self.agreed = False
+        #: the shutdown notice is sent; this process does nothing more
+        self.over = False
+        #: until when the peer's agent may be away, boot time in s
+        self.peer_until = -NEVER
+        self._peer_announced_at = -NEVER
+        self._peer_left = False
+        self._without_carrier: set[str] = set()
+        self._extending = False
+        self.timeout_at = NEVER
+
+    # This gateway ---------------------------------------------------------------------------------------
+
+    def begin(self, event: RestartRequested) -> None:
+        core = self.core
+        if core.role is not Role.ACTIVE:
+            self.within_s = event.within_s
+            self._send_shutdown_notice()
+            core.emit(HandoverEnded(True, "", 0.0))
+        elif core.active.handover is not None:
+            core.emit(HandoverEnded(False, Sentence("A failover is already in progress"), 0.0))
+        elif core.renewed_at is None:
+            core.emit(
+                HandoverEnded(
+                    False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
+                )
+            )
+        elif not core.plan.peer or core.is_peer_fresh():
+            self.within_s = event.within_s
+            core.active.begin_handover(HandoverReason.RESTART)
+            if not core.plan.peer:
+                self.on_confirmed()
+        elif not core.arbiter.has_recent_proof():
+            core.emit(HandoverEnded(False, UNPROVEN, 0.0))
+        else:
+            # A peer that has not agreed may take over, so the lease must not exceed an ordinary one.
+            self.within_s = min(event.within_s, core.plan.timing.lease_s)
+            core.active.begin_handover(HandoverReason.RESTART)
+            self.on_confirmed()
+
+    def on_confirmed(self) -> None:
+        """Extend the write lease first, so that it ends before the address lease (hard case ``database_lease``)."""
+        if self.agreed:
+            return
+        self.agreed = True
+        if self.core.data.writable:
+            self.timeout_at = self.core.now + EXTEND_TIMEOUT_S
+            self.core.emit(KeepData(self.core.term, self.within_s))
+        else:
+            self._extend_address_lease()
+
+    def on_write_lease_extended(self, event: DataKept) -> None:
+        if self.timeout_at == NEVER:
+            return
+        if not event.ok:
+            self.core.log_event(
+                "data_not_kept",
+                "warning",
+                Sentence("The database refuses writes until this gateway's agent is back"),
+                (Sentence("the database did not extend the write lease"),),
+            )
+        self._extend_address_lease()
+
+    def _extend_address_lease(self) -> None:
+        self.timeout_at = NEVER
+        if self.within_s <= self.core.plan.timing.lease_s and not self.core.arbiter.has_recent_proof():
+            self.core.active.end_handover(False, UNPROVEN)
+            return
+        self._extending = True
+        self.core.emit(Extend(self.within_s))
+
+    def on_address_lease_extended(self) -> None:
+        """Send the shutdown notice, now that the kernel has accepted the long lease."""
+        core = self.core
+        if not self._extending:
+            return
+        core.log_event(
+            "restart",
+            "info",
+            Sentence(
+                "This gateway's agent is restarting. The virtual IPs stay for %(seconds)s s",
+                seconds=f"{self.within_s:.0f}",
+            ),
+        )
+        self._send_shutdown_notice()
+        core.active.end_handover(True, "")
+
+    def _send_shutdown_notice(self) -> None:
+        for _ in range(SHUTDOWN_NOTICES):
+            self.core.emit(Send(MessageType.BYE, motive=HandoverReason.RESTART))
+        self.over = True
+
+    def reported_left_s(self, kind: MessageType, renewed_at: float | None) -> float:
+        """Return the remaining lease to report, s. A restarting passive gateway reports its planned absence."""
+        if renewed_at is None:
+            return self.within_s if self.over else 0.0
+        lease_s = self.core.leased_s
+        if self.within_s and kind is MessageType.OFFER:
+            lease_s = self.within_s + OFFER_MARGIN_S
+        elif self.over:
+            lease_s = self.within_s
+        return max(0.0, renewed_at + lease_s - self.core.now)
+
+    def end(self) -> None:
+        """Reset after a failed attempt."""
+        if not self.over:
+            self.within_s = 0.0
+            self.agreed = False
+            self._extending = False
+            self.timeout_at = NEVER
+
+    # The peer -------------------------------------------------------------------------------------------
+
+    def on_heartbeat(self, beat: Heartbeat) -> bool:
+        """Track the peer's restart. Return True for its shutdown notice."""
+        core = self.core
+        restarts = beat.motive is HandoverReason.RESTART
+        if restarts and beat.kind in (MessageType.OFFER, MessageType.BYE):
+            self.peer_until = core.now + reported_lease_s(beat)
+            self._peer_announced_at = core.now
+            self._peer_left = beat.kind is MessageType.BYE
+        elif (
+            beat.kind is MessageType.BEAT
+            and not (restarts or beat.listening)
+            # A heartbeat may predate our answer to the offer. After the notice, one with a lease is the new agent's.
+            and (core.now - self._peer_announced_at > OFFER_MARGIN_S or (self._peer_left and beat.lease_left_ms > 0))
+        ):
+            self.peer_until = -NEVER  # the restart was aborted, or is over
+        if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
+            return False
+        core.passive.peer_lease_until = self.peer_until  # the offer's was longer
+        if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
+            core.log_event(
+                "peer_restarts",
+                "info",
+                Sentence("%(peer)s's agent is restarting", peer=core.plan.peer_name),
+                (
+                    Sentence(
+                        "it keeps the virtual IPs for up to %(seconds)s s", seconds=f"{self.peer_until - core.now:.0f}"
+                    ),
+                ),
+            )
+            core.passive.probing = None
+            core.passive.begin_hold()
+        return True
+
+    def is_peer_restarting(self) -> bool:
+        """Return whether the peer's agent is being restarted, and has time left."""
+        return self.core.now < self.peer_until
+
+    def peer_grace_s(self) -> float:
+        """Return how long the peer's addresses can outlast their lease, s: a restart's long one ends later."""
+        extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
+        return grace_s(max(self.core.plan.timing.lease_s, extended_s))
+
+    def on_carrier(self, port: str, up: bool) -> None:
+        (self._without_carrier.discard if up else self._without_carrier.add)(port)
+
+    def has_peer_died(self) -> bool:
+        """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
+
+        Silence alone is not enough: no heartbeat could contradict it, so a LAN fault would make both gateways active.
+        """
+        core = self.core
+        direct = {path.path.port for path in core.paths.values() if path.path.direct}
+        read = [port for port in core.ports.values() if port.is_silence_evidence(not core.peer_was_active)]
+        silent = bool(read) and all(port.unanswered >= core.required_probes() for port in read)
+        return self.is_peer_restarting() and bool(direct) and direct <= self._without_carrier and silent

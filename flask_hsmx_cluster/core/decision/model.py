@@ -1,0 +1,334 @@
+"""The values of the decision core: roles, terms, heartbeats, timing, and how late Linux ends a lease.
+
+All times are seconds of the boot clock (CLOCK_BOOTTIME), handed in as arguments.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import IntEnum
+from functools import partial
+from typing import NamedTuple, Protocol
+
+from ..i18n.sentence import Sentence
+
+#: A renewal may reach the kernel so much later than it was decided, s.
+RENEWAL_LATE_S = 0.15
+#: A time that never comes, s.
+NEVER = float("inf")
+#: Why a gateway is passive until it has heard anything.
+JUST_STARTED = Sentence("has just started")
+
+
+def kernel_late_s(lease_s: float) -> float:
+    """Return how long an address can outlast a lease of this length, s, with any ``CONFIG_HZ`` from 100 to 1000.
+
+    IPv4 (``check_lifetime``) and IPv6 (``addrconf_verify_rtnl``) each have one timer for all addresses. It pauses for a
+    second after each run (``ADDRCONF_TIMER_FUZZ_MAX``), and any address change causes a run. It is also rounded up by
+    at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), then to a slot of the timer wheel. Slots grow with the lease.
+    """
+    if lease_s <= 13:
+        return 1.1  # the pause, and a slot of 80 ms at 100 Hz
+    if lease_s <= 32:
+        return 2.3  # a slot of 2.05 s at 250 Hz
+    return 5.4  # a slot of 5.12 s at 100 Hz
+
+
+def grace_s(lease_s: float) -> float:
+    """Return how long after the end of the peer's lease its addresses are certainly gone, s."""
+    return kernel_late_s(lease_s) + RENEWAL_LATE_S
+
+
+class Role(IntEnum):
+    """A gateway's role. *Standalone* gateways have no core at all."""
+
+    PASSIVE = 1
+    ACTIVE = 2
+
+
+class Phase(IntEnum):
+    """A gateway's state within its role; shown on the page, never sent."""
+
+    LISTENING = 1  #: just started: listens before its first claim
+    FOLLOWING = 2  #: passive, hears the active
+    SUSPECTING = 3  #: all paths silent, a probe round is under way
+    HOLDING = 4  #: heartbeats are gone, but the peer's kernel still answers on the virtual IP
+    WAITING = 5  #: would claim, but a gate (blind port, maintenance, references) postpones it
+    LEADING = 6  #: active
+
+
+class MessageType(IntEnum):
+    """Kind of a heartbeat message."""
+
+    BEAT = 1  #: the regular heartbeat
+    PROBE = 2  #: asks for an answer at once
+    ANSWER = 3  #: answers a probe
+    OFFER = 4  #: the active asks: may I hand over to you?
+    READY = 5  #: the passive's answer: yes
+    NOT_READY = 6  #: the passive's answer: no
+    GRANT = 7  #: the addresses are released; take them
+    BYE = 8  #: this agent is about to stop
+
+
+class HandoverReason(IntEnum):
+    """Why a role is handed over."""
+
+    REQUEST = 1  #: an operator asked for it
+    HEALTH = 2  #: the passive is healthier
+    STOP = 3  #: the active's agent is about to stop
+    MAINTENANCE = 4  #: the active goes into maintenance
+    RESTART = 5  #: not handed over: the active's agent is restarted, and its addresses stay leased meanwhile
+    PREFERRED = 6  #: the passive is the preferred gateway, and has been well for long enough
+
+
+class ArbiterUse(IntEnum):
+    """Whether a gateway asks an arbiter when it does not hear the peer."""
+
+    NONE = 0
+    ASKED = 1  #: if it does not answer, gateways decide as if there were none
+    REQUIRED = 2  #: if it does not answer, nobody serves
+
+
+class ArbiterReply(IntEnum):
+    """The arbiter's reply to a request to serve."""
+
+    GRANTED = 1
+    DENIED = 2  #: the peer holds the grant
+    SILENT = 3  #: no answer, or none that can be used
+
+
+class CauseKind(IntEnum):
+    """Kinds of health faults. Higher :data:`WEIGHTS` weigh more."""
+
+    NO_CARRIER = 1
+    UNSEEN = 2  #: the peer hears strangers on the port, but not our virtual IP
+    NO_REFERENCE = 3
+    DATABASE = 4
+    DISK = 5
+    SERVICE = 6  #: a check of the host's, by its number
+    REFUSED = 7  #: its kernel refuses a virtual IP
+    ENSLAVED = 8  #: the port is part of a bridge or a bond
+    UNREACHABLE = 9  #: the addresses are on the port, and guests get no answer; only an active gateway can tell
+    NO_UPLINK = 10  #: a test packet from the guests' network fails here, and not on the peer
+
+
+#: How much a cause weighs when two gateways' health is compared.
+WEIGHTS = {
+    CauseKind.REFUSED: 100,
+    CauseKind.NO_CARRIER: 100,
+    CauseKind.UNSEEN: 100,
+    CauseKind.ENSLAVED: 100,
+    CauseKind.UNREACHABLE: 50,
+    CauseKind.NO_UPLINK: 50,
+    CauseKind.NO_REFERENCE: 20,
+    CauseKind.DATABASE: 10,
+    CauseKind.SERVICE: 10,
+    CauseKind.DISK: 1,
+}
+
+
+class Cause(NamedTuple):
+    """One health fault; ``port`` is the index of the virtual-IP port, or check, concerned, or 0."""
+
+    kind: CauseKind
+    port: int = 0
+
+
+REFUSED = Cause(CauseKind.REFUSED)
+
+
+@dataclass(frozen=True, order=True)
+class Term:
+    """Identifies one period as the active gateway: an increasing counter, made unique by the node id."""
+
+    counter: int
+    node: str
+
+    def __str__(self) -> str:
+        return f"{self.counter}"
+
+
+NO_TERM = Term(0, "")
+#: The highest counter: eight bytes on the wire and SQLite's and PostgreSQL's integers can hold twice as much.
+MAX_TERM = 2**62
+
+
+class PortReport(NamedTuple):
+    """The state of one virtual-IP port, as sent in heartbeats. The order of the fields is that of the bits on the wire.
+
+    :param mac: the port's MAC, six bytes; an ARP answer speaks for the peer only if it comes from here.
+    :param strangers: frames of others than the two gateways were heard here lately.
+    :param peer_seen: heartbeats of the peer are heard here.
+    :param unseen: the active's virtual IP does not answer here although strangers are heard.
+    :param answered: it has answered here in this gateway's present time as the passive one.
+    :param replies: the first of the watched addresses answers a ping or a connection here.
+    :param mute: a shared address did, and now answers ARP only.
+    """
+
+    mac: bytes
+    carrier: bool = False
+    holds: bool = False
+    strangers: bool = False
+    peer_seen: bool = False
+    unseen: bool = False
+    answered: bool = False
+    replies: bool = False
+    mute: bool = False
+
+
+class PortInfo(Protocol):
+    """The part of a :class:`PortReport` that the agent knows, and the decision core only passes on."""
+
+    mac: bytes
+    replies: bool
+    mute: bool
+
+
+@dataclass(slots=True)  # never changed, but a frozen one is slow to build
+class Heartbeat:
+    """The authenticated content of one heartbeat.
+
+    :param listening: still in its start-up delay.
+    :param forwards: its kernel forwards IPv4 on all ports with shared networks.
+    :param served: demonstrably served clients since it lost sight of the peer.
+    :param synchronous: what it writes is confirmed by both gateways.
+    :param spread: this heartbeat goes over half of the paths, the next one over the others.
+    :param lease_left_ms: how long the kernel would keep the addresses from now, ms; in the offer and the shutdown
+        notice of a restart until when the agent means to be back.
+    :param position: 0 if its data may be older than the peer's, else 1.
+    :param revision: revision of the cluster settings in force.
+    :param arbiter: how it uses an arbiter.
+    """
+
+    kind: MessageType
+    role: Role
+    term: Term = NO_TERM
+    motive: HandoverReason = HandoverReason.REQUEST
+    listening: bool = False
+    maintenance: bool = False
+    served: bool = False
+    spread: bool = False
+    forwards: bool = False
+    synchronous: bool = False
+    lease_left_ms: int = 0
+    position: int = 1
+    revision: int = 0
+    arbiter: ArbiterUse = ArbiterUse.NONE
+    causes: frozenset[Cause] = frozenset()
+    ports: tuple[PortReport, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """Intervals, in seconds, derived from the advanced settings."""
+
+    interval_s: float = 0.1
+    round_probes: int = 5
+    probe_spacing_s: float = 0.006
+    lease_s: float = 2.0
+    boot_hold_s: float = 3.0
+    #: how much longer a gateway that starts alone listens if its data may be older; NEVER: forever
+    stale_wait_s: float = 60.0
+    refresh_s: float = 100.0
+
+    #: Silence on all paths that starts a probe round. It may come early: it costs five small packets, and any answer
+    #: ends it.
+    suspect_s: float = field(init=False)
+    renew_s: float = field(init=False)  #: period of lease renewals
+    path_down_s: float = field(init=False)  #: silence after which one path is shown as down while others work
+    late_s: float = field(init=False)  #: a loop that woke this much later than it asked for trusts none of its timers
+
+    def __post_init__(self) -> None:
+        derive = partial(object.__setattr__, self)  # fields, because each heartbeat reads them many times
+        derive("suspect_s", self.interval_s * 1.25 + 0.005)
+        derive("renew_s", self.lease_s / 4)
+        derive("path_down_s", max(10 * self.interval_s, 1.0))
+        derive("late_s", self.lease_s / 2)
+
+    @property
+    def proof_s(self) -> float:
+        """How long an active gateway renews after the last proof that it may, where an arbiter is required."""
+        return max(self.lease_s / 2, 8 * self.interval_s)
+
+    @property
+    def give_up_s(self) -> float:
+        """Time after that proof by which its addresses are gone, even if its agent is dead or frozen."""
+        return self.proof_s + self.lease_s + grace_s(self.lease_s)
+
+
+@dataclass(frozen=True)
+class Path:
+    """One pair of addresses (or, for kind ``ethernet``, one port) over which heartbeats go.
+
+    :param port: name of this gateway's port under the path.
+    :param direct: losing the port's carrier is itself a sign that the peer may be gone.
+    """
+
+    name: str
+    kind: str
+    port: str
+    direct: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The settings that the core needs.
+
+    :param peer: node id of the peer, or "" in a cluster of one.
+    :param ports: names of the virtual-IP ports; their order is the same on both gateways.
+    :param further_ports: ports with shared addresses for which a heartbeat has no room. Causes count on through them.
+    :param addresses: the virtual IPs on each port, as people read them.
+    :param peer_macs: the peer's MAC on each port as it was last known, or b"".
+    :param data: the database is shared, too; ``synchronous``: its commits are to wait for the peer.
+    :param services: services, hooks or the like follow the role; ``checks``: the host's checks that may move it.
+    :param arbiter: how an arbiter is used.
+    :param preferred: the node that gets the role back, ``preferred_delay_s`` after it is well again; "": none.
+    """
+
+    node: str
+    peer: str
+    peer_name: str
+    paths: tuple[Path, ...]
+    ports: tuple[str, ...]
+    addresses: tuple[str, ...]
+    timing: Timing
+    revision: int = 0
+    peer_macs: tuple[bytes, ...] = ()
+    data: bool = False
+    synchronous: bool = True
+    services: bool = False
+    checks: tuple[str, ...] = ()
+    arbiter: ArbiterUse = ArbiterUse.NONE
+    preferred: str = ""
+    preferred_delay_s: float = 600.0
+    further_ports: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Start:
+    """How this agent comes up.
+
+    :param hold_s: how long to listen before the first claim, s.
+    :param next_term: the first counter that was reserved on disk for this run.
+    :param reserved_to: the last one.
+    :param adopt: the term to go on with: same machine boot, addresses still leased.
+    :param adopt_until: boot time at which that lease ends, s.
+    :param asked: an operator requested that term.
+    :param claim: become active at once (this gateway has just created the cluster).
+    :param maintenance: it was in maintenance.
+    :param followed: the peer was the one that wrote last, as far as this one knows.
+    :param behind: this gateway's data may be older than the peer's.
+    :param degraded_since: since when this gateway's writes are confirmed by nobody else, boot time in s, or None.
+    """
+
+    hold_s: float
+    next_term: int = 1
+    reserved_to: int = 100
+    adopt: Term | None = None
+    adopt_until: float = 0.0
+    asked: bool = False
+    claim: bool = False
+    maintenance: bool = False
+    followed: bool = False
+    behind: bool = False
+    degraded_since: float | None = None

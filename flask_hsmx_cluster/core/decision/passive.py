@@ -1,0 +1,677 @@
+"""The passive role: listen, suspect, confirm by a probe round, hold, wait, claim."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from . import reasons, tables
+from .active import HANDOVER_TIMEOUT_S
+from .events import HandoverEnded, Send, TakeOverRequested
+from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
+from .model import (
+    JUST_STARTED,
+    NEVER,
+    REFUSED,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    Phase,
+    Role,
+    Term,
+)
+from .tables import TieBreakInfo, Verdict
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Interval of the regular probes of the virtual IPs, s (hard case ``dead_lan``).
+PROBE_INTERVAL_S = 0.5
+#: Probe interval in a hold, s. ARP inspection disables a port at 15 packets a second (hard case ``announcements``). The
+#: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/how-it-works.md).
+HOLD_PROBE_INTERVAL_S = 0.5
+#: Probe rate while waiting. Each probe is one frame per address.
+WAIT_PROBES_PER_S = 5
+#: Probe interval while the peer's kernel is about to end the lease, s.
+EXPIRY_PROBE_INTERVAL_S = 0.045
+#: Most leases are gone this long after their end, s. Probing then slows down, to stay below 50 frames a second.
+OVERDUE_S = 0.55
+OVERDUE_PROBE_INTERVAL_S = 0.075
+#: An address that answered this shortly before a hold counts as seen in it, s.
+HOLD_LOOKBACK_S = 1.0
+#: Probe interval while the peer's machine may only be stalled, s.
+STALL_PROBE_INTERVAL_S = 0.2
+#: Bounds of the wait for the answer to a round's last probe, s.
+MIN_LAST_PROBE_TIMEOUT_S = 0.005
+MAX_LAST_PROBE_TIMEOUT_S = 0.1
+#: After this many leases without a sign of the peer, maintenance or a blind port no longer blocks a claim
+#: (hard case ``gates``).
+GATE_LEASES = 3
+#: Wait for the winner of a tie between two passive gateways, s. Its kernel may refuse the addresses.
+TIE_TIMEOUT_S = 2.0
+#: A probe round that is evaluated this late is repeated, s: our own port may have recovered meanwhile.
+MAX_EVALUATION_DELAY_S = 0.1
+#: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
+ARP_ALONE_LEASES = 2
+ONLY_ARP_REASON = Sentence("the virtual IP answered for two leases, but no authenticated heartbeat arrived")
+CLONE_REASON = Sentence("another machine with this gateway's identity is running and could also take over")
+
+
+@dataclass
+class ProbeRound:
+    """Direct probes on every path and of every address, a few milliseconds apart."""
+
+    reason: str
+    started: float
+    sure: bool = False  #: a lost carrier or a shutdown notice rules out a stall
+    heard: bool = False  #: the peer reports no addresses; the probes check its kernel
+    repeated: bool = False  #: a repetition, because the first round was evaluated late
+    waits: bool = False  #: for the arbiter's reply
+    sent: int = 0
+    next_at: float = 0.0
+
+
+@dataclass
+class LeaseWait:
+    """A hold: the peer's heartbeats have stopped, but its kernel still answers for the addresses."""
+
+    since: float
+    expiry: float
+    next_probe: float
+    probed_at: float = -NEVER
+
+
+class Passive:
+    """The behaviour of a passive gateway.
+
+    :param listen_until: end of the start-up delay, boot time in s.
+    :param adopting: the term to go on with, if this agent was restarted within its lease.
+    """
+
+    def __init__(self, core: Core, listen_until: float, adopting: Term | None) -> None:
+        self.core = core
+        self.listen_until = self.boot_until = listen_until
+        self.adopting = adopting
+        self.probing: ProbeRound | None = None
+        self.hold: LeaseWait | None = None
+        self.next_probe = core.began
+        self.peer_lease_until = core.began
+        #: since when both are passive and past their start-up delay, boot time in s
+        self.peer_passive_since: float | None = None
+        self.granted: Heartbeat | None = None
+        self.yield_until = self.ready_until = self.wait_until = -NEVER
+        self.probe_listener_at = -NEVER  #: when a listening peer's kernel is probed again
+        self.wait_logged = False  #: the current wait is in the event log
+        self.settled = False  #: its start-up delay is over, or it has been active
+
+    def deadline(self) -> float:
+        """Return when the next probe, the end of a probe round step, or a suspicion is due, s."""
+        core = self.core
+        if self.granted:
+            return core.now
+        if self.probing:
+            return NEVER if self.probing.waits else self.probing.next_at
+        if self.hold:
+            return self.hold.next_probe
+        if core.phase is Phase.LISTENING:
+            return min(self.next_probe, self.listening_ends_at())
+        if core.plan.peer and core.peer_at is not None and core.phase is Phase.FOLLOWING:
+            return min(self.next_probe, core.peer_at + core.plan.timing.suspect_s)
+        return self.next_probe
+
+    def listening_ends_at(self) -> float:
+        """Return when this gateway has listened long enough, boot time in s; NEVER if only the peer ends it.
+
+        A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
+        """
+        if self.waits_for_data():
+            return max(self.listen_until, self.boot_until + self.core.plan.timing.stale_wait_s)
+        return self.listen_until
+
+    def waits_for_data(self) -> bool:
+        """Return whether this gateway has just started, alone, and may have older data than the peer."""
+        core = self.core
+        return (
+            core.phase is Phase.LISTENING
+            and not self.settled  # a gateway also listens after a stall
+            and core.start.followed
+            and core.behind
+            and bool(core.plan.peer)
+            and not core.is_peer_fresh()
+        )
+
+    def on_heartbeat(self, beat: Heartbeat) -> None:
+        core = self.core
+        if beat.role is Role.ACTIVE:
+            self.granted = None
+            if core.active.handover and core.active.handover.granted:
+                core.active.end_handover(True, Sentence("%(peer)s is active", peer=core.plan.peer_name))
+            if self.probing and self.probing.heard:
+                self.probing = None
+            if self.adopting is not None:
+                self.adopting = None
+                core.takeover.release()
+            if core.phase not in (Phase.LISTENING, Phase.FOLLOWING):
+                core.phase = Phase.FOLLOWING
+            if core.why == JUST_STARTED:
+                core.why = Sentence("%(peer)s was already active", peer=core.plan.peer_name)
+        if beat.kind is MessageType.OFFER:
+            self._answer_offer(beat)
+        elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
+            self.ready_until = -NEVER
+            self.granted = beat  # used after all input is read: the peer may have withdrawn it
+        elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
+            self.begin_probing(Sentence("it announced that its agent was stopping"), sure=True)
+
+    def _accept_grant(self, grant: Heartbeat) -> None:
+        core = self.core
+        self.granted = None
+        if grant.motive is HandoverReason.HEALTH:
+            core.damping.record_failover(core.now, grant.causes)
+        elif grant.motive is not HandoverReason.PREFERRED:
+            core.damping.release(grant.causes)
+        core.claim(
+            tables.describe_grant(grant, core.plan),
+            (
+                Sentence(
+                    "%(peer)s released the virtual IPs and ended term %(term)s",
+                    peer=core.plan.peer_name,
+                    term=grant.term,
+                ),
+                *(
+                    (Sentence("its faults: %(causes)s", causes=tables.in_words(grant.causes, core.plan)),)
+                    if grant.causes
+                    else ()
+                ),
+            ),
+            released=True,
+            motive=grant.motive,
+        )
+
+    def _answer_offer(self, beat: Heartbeat) -> None:
+        core = self.core
+        if beat.motive is HandoverReason.RESTART:  # it is not asked to take over, but to wait
+            core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
+            return
+        reason = tables.why_not_ready(
+            beat.motive,
+            frozenset(core.health.causes),
+            beat.causes,
+            core.phase is Phase.LISTENING,
+            core.maintenance,
+            core.role,
+            any(port.carrier for port in core.ports.values()),
+        )
+        if core.is_clone_alive():
+            reason = Sentence("another machine uses its identity")
+        elif core.terms.is_exhausted():
+            reason = Sentence("the term counter is exhausted")
+        if not reason:
+            self.ready_until = core.now + HANDOVER_TIMEOUT_S
+        core.emit(Send(MessageType.NOT_READY if reason else MessageType.READY, motive=beat.motive))
+
+    def step(self) -> None:
+        core = self.core
+        if self.granted:
+            self._accept_grant(self.granted)
+            return
+        if self.probing:
+            self._probing_step(self.probing)
+            return
+        if self.hold:
+            self._hold_step(self.hold)
+            return
+        if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.heartbeat_due else 0):
+            self.next_probe = core.now + PROBE_INTERVAL_S
+            if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
+                core.probe_addresses()
+        if core.phase is Phase.LISTENING:
+            if core.now < self.listening_ends_at():
+                return
+            core.phase = Phase.FOLLOWING
+            self.settled = True
+            if not core.is_peer_fresh():
+                self.begin_probing(Sentence("no heartbeat arrived during the start-up delay"))
+                return
+        if not core.is_peer_fresh():
+            if core.phase is Phase.WAITING and core.now < self.wait_until:
+                return
+            self.begin_probing(core.describe_silence())
+        elif self._is_tie_break_due():
+            self._break_tie()
+
+    def _is_tie_break_due(self) -> bool:
+        """Return whether both gateways are passive and in contact, and no handover is in progress."""
+        core = self.core
+        if core.peer is None or core.peer.role is not Role.PASSIVE or self.peer_passive_since is None:
+            return False
+        passive_s = core.now - self.peer_passive_since
+        settled = passive_s > 2 * core.plan.timing.interval_s and core.now >= self.yield_until
+        only_the_other_refuses = REFUSED in core.peer.causes and REFUSED not in core.health.causes
+        return (
+            (settled or (only_the_other_refuses and not core.terms.is_exhausted()))
+            and core.active.handover is None
+            and not core.is_clone_alive()
+        )
+
+    def _break_tie(self) -> None:
+        core = self.core
+        assert core.peer is not None
+        causes = frozenset(core.health.causes)
+        mine = TieBreakInfo(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
+        theirs = TieBreakInfo.of(core.peer, core.plan.peer)
+        if core.peer.listening:
+            if core.now >= self.probe_listener_at and tables.outranks_listening_peer(mine, theirs):
+                self.begin_probing(
+                    Sentence("%(peer)s had restarted and was still in its start-up delay", peer=core.plan.peer_name),
+                    sure=True,
+                    heard=True,
+                )
+            return
+        winner = tables.both_passive_winner(mine, theirs)
+        assert self.peer_passive_since is not None
+        waited_s = core.now - self.peer_passive_since
+        if winner == core.plan.node or waited_s > self.tie_timeout_s():
+            core.claim(
+                Sentence("both gateways were passive, and it had priority")
+                if winner == core.plan.node
+                else Sentence(
+                    "both gateways were passive, and %(peer)s did not take over within %(seconds)s s",
+                    peer=core.plan.peer_name,
+                    seconds=f"{waited_s:.1f}",
+                ),
+                (
+                    Sentence(
+                        "faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
+                        causes=tables.in_words(mine.causes, core.plan),
+                        theirs=tables.in_words(theirs.causes, core.plan),
+                    ),
+                    Sentence(
+                        "last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
+                        term=mine.term,
+                        theirs=theirs.term,
+                    ),
+                ),
+            )
+
+    def tie_timeout_s(self) -> float:
+        """Return how long the loser of a tie waits for the winner to claim."""
+        return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
+
+    def begin_probing(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
+        core = self.core
+        self.probing = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
+        if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
+            core.phase = Phase.SUSPECTING
+        self._probing_step(self.probing)
+
+    def _probing_step(self, probing: ProbeRound) -> None:
+        core = self.core
+        if probing.waits or core.now < probing.next_at:
+            return
+        questions = core.required_probes()
+        if probing.sent < questions:
+            probing.sent += 1
+            core.send(MessageType.PROBE)
+            core.probe_addresses()
+            last = probing.sent == questions
+            probing.next_at = core.now + (self._last_probe_timeout_s() if last else core.plan.timing.probe_spacing_s)
+        elif not probing.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
+            probing.sent += 1
+            core.send(MessageType.PROBE)
+            core.probe_addresses()
+            probing.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
+        elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
+            self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
+        else:
+            self.probing = None
+            self._evaluate_probes(probing)
+
+    def _last_probe_timeout_s(self) -> float:
+        """Return the timeout of a round's last probe: twice the usual round trip of the slowest path, within bounds."""
+        slowest = max((path.usual_rtt_s() for path in self.core.paths.values()), default=0.0)
+        return min(max(2 * slowest, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
+
+    def _evaluate_probes(self, probing: ProbeRound) -> None:
+        core = self.core
+        timing = self.core.plan.timing
+        if self.adopting is not None:
+            self._resume_term(probing)
+            return
+        if core.phase is Phase.LISTENING:
+            return
+        never_active = not core.peer_was_active
+        readings = {
+            name: port.reading(probing.started, never_active, core.peer_at) for name, port in core.ports.items()
+        }
+        if probing.heard:
+            self._evaluate_listening_peer(probing, readings)
+            return
+        clone = core.is_clone_alive()
+        gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.causes
+        silent_for = core.now - max(core.peer_at or core.began, core.began)
+        no_sign = (
+            silent_for > GATE_LEASES * timing.lease_s
+            and core.now > core.restart.peer_until + core.restart.peer_grace_s()
+            and any(port.carrier for port in core.ports.values())
+        )
+        verdict = tables.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
+        barred = False
+        if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
+            consent = core.arbiter.may_serve()
+            if consent is None:  # judged again on the reply; after a slow reply the probes are repeated
+                self.probing = probing
+                probing.waits = True
+                probing.repeated = False
+                return
+            barred = not consent
+        evidence = (
+            *(
+                Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s", sent=probing.sent, name=name)
+                for name in core.paths
+            ),
+            *(self._describe_reading(name, reading, probing) for name, reading in readings.items()),
+            *((CLONE_REASON,) if clone else ()),
+            *core.arbiter.describe_reply(),
+        )
+        if verdict is Verdict.CLAIM_UNCONFIRMED and not barred:
+            core.claim(
+                Sentence(
+                    "%(peer)s did not answer for %(seconds)s s", peer=core.plan.peer_name, seconds=f"{silent_for:.1f}"
+                ),
+                (
+                    *evidence,
+                    Sentence(
+                        "maintenance, unreachable reference addresses or an unverified interface delay a "
+                        "takeover by three leases at most"
+                    ),
+                ),
+            )
+        elif verdict is Verdict.CLAIM and not barred:
+            core.claim(
+                Sentence(
+                    "%(peer)s stopped answering (%(reason)s)",
+                    peer=core.plan.peer_name or Sentence("the other gateway"),
+                    reason=probing.reason,
+                )
+                if core.plan.peer
+                else reasons.ALONE,
+                evidence,
+            )
+        elif verdict is Verdict.HOLD:
+            core.log_event(
+                "hold",
+                "warning",
+                Sentence(
+                    "Heartbeats from %(peer)s have stopped, but the virtual IP is still in use",
+                    peer=core.plan.peer_name,
+                ),
+                evidence,
+            )
+            self.begin_hold()
+        else:
+            if not self.wait_logged:
+                self.wait_logged = True
+                why = (
+                    Sentence("a clone of this gateway is running")
+                    if clone
+                    else Sentence("the arbiter does not allow a takeover yet")
+                    if barred
+                    else Sentence("its failure is not confirmed yet")
+                )
+                core.log_event(
+                    "wait",
+                    "warning",
+                    Sentence("No heartbeats arrive from %(peer)s, but %(why)s", peer=core.plan.peer_name, why=why),
+                    evidence,
+                )
+            core.phase = Phase.WAITING
+            self.wait_until = probing.started + max(timing.lease_s / 4, core.required_probes() / WAIT_PROBES_PER_S)
+            if core.now < core.arbiter.earliest_claim_at() < self.wait_until:
+                self.wait_until = core.arbiter.earliest_claim_at()
+
+    def _evaluate_listening_peer(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
+        """Claim beside a listening peer, unless its kernel still holds the addresses."""
+        core = self.core
+        core.phase = Phase.FOLLOWING
+        if tables.judge_silence(readings.values(), gated=False, clone=core.is_clone_alive()) is Verdict.CLAIM:
+            evidence = tuple(self._describe_reading(name, reading, probing) for name, reading in readings.items())
+            core.claim(probing.reason, evidence)
+        else:
+            self.probe_listener_at = core.now + TIE_TIMEOUT_S
+
+    def _resume_term(self, probing: ProbeRound) -> None:
+        core = self.core
+        term = self.adopting
+        self.adopting = None
+        assert term is not None
+        if (
+            core.now < core.start.adopt_until
+            and core.arbiter.has_recent_proof()
+            and not (
+                core.peer
+                and core.peer_at
+                and core.peer_at >= probing.started
+                and core.peer.role is Role.ACTIVE  # never yield to a passive peer's term (hard case ``terms``)
+            )
+        ):
+            core.claim(
+                reasons.RESUMED,
+                (Sentence("no other active gateway answered %(sent)s probes", sent=probing.sent),),
+                term,
+            )
+        else:
+            core.takeover.release()
+
+    def on_arbiter_reply(self) -> None:
+        """Resume the probe round or hold that waited for the arbiter."""
+        if self.probing:
+            self.probing.waits = False
+        if self.hold:
+            self.hold.next_probe = self.core.now
+
+    def begin_hold(self) -> None:
+        core = self.core
+        core.phase = Phase.HOLDING
+        self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
+
+    def _hold_step(self, hold: LeaseWait) -> None:
+        core = self.core
+        timing = core.plan.timing
+        questions = core.required_probes()
+        if core.now < hold.next_probe:
+            return
+        if core.restart.has_peer_died():
+            self.hold = None
+            self.begin_probing(
+                Sentence("its links went down and the virtual IP fell silent while its agent was restarting")
+            )
+            return
+        readable = [port for port in core.ports.values() if port.carrier]
+        may_claim = bool(readable) and not core.is_clone_alive()
+        trusted_until = max(hold.since, core.restart.peer_until)  # its shutdown notice vouches for it until then
+        grace_s = core.restart.peer_grace_s()
+        alone = (
+            core.now - trusted_until > max(ARP_ALONE_LEASES * timing.lease_s, grace_s)
+            and self._are_arp_replies_suspect()
+        )
+        if alone and may_claim and core.arbiter.may_serve():
+            self.hold = None
+            # Not out_of_hold: a guest could undo every failover with forged answers.
+            core.claim(
+                ONLY_ARP_REASON,
+                (
+                    Sentence("ARP replies can be forged, so they delay a takeover by two leases at most"),
+                    *core.arbiter.describe_reply(),
+                ),
+            )
+            return
+        silent = all(port.unanswered >= questions for port in readable)
+        # Silence shows the lease's end only on a port that saw an answer in this hold and has kept its carrier since.
+        answered = any(
+            (port.answered_at or -NEVER) > max(hold.since - HOLD_LOOKBACK_S, port.carrier_since) for port in readable
+        )
+        expired = core.now >= (hold.expiry if answered else hold.expiry + grace_s)
+        if expired and silent and may_claim and core.arbiter.may_serve():
+            since = max((port.answered_at or 0.0) for port in readable)
+            self.hold = None
+            restarted = core.restart.peer_until > hold.since
+            why = (
+                Sentence("%(peer)s's agent did not come back from its restart", peer=core.plan.peer_name)
+                if restarted
+                else Sentence("%(peer)s's heartbeats stopped and its lease expired", peer=core.plan.peer_name)
+            )
+            core.claim(
+                why,
+                (
+                    Sentence(
+                        "no heartbeat for %(seconds)s s", seconds=f"{core.now - (core.peer_at or core.began):.1f}"
+                    ),
+                    Sentence(
+                        "%(questions)s probes of the virtual IP unanswered in the last %(ms)s ms",
+                        questions=questions,
+                        ms=f"{(core.now - since) * 1000:.0f}",
+                    ),
+                    *core.arbiter.describe_reply(),
+                ),
+                out_of_hold=True,
+            )
+            return
+        doubt = any(0 < port.unanswered < questions for port in readable)
+        every_s = timing.probe_spacing_s if doubt else self._hold_probe_interval_s(hold)
+        if core.now < hold.probed_at + every_s:
+            hold.next_probe = hold.probed_at + every_s
+            return
+        core.send(MessageType.PROBE)
+        core.probe_addresses()
+        hold.probed_at = core.now
+        last = all(port.unanswered >= questions for port in readable)
+        hold.next_probe = core.now + (timing.probe_spacing_s if doubt and not last else self._last_probe_timeout_s())
+        if core.now < hold.expiry:
+            hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
+
+    def take_over(self, event: TakeOverRequested) -> None:
+        """Claim on an operator's request, although the peer may still be serving."""
+        core = self.core
+        if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.is_clone_alive():
+            silent_s = core.now - max(core.peer_at or core.began, core.began)
+            core.claim(
+                Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
+                (
+                    Sentence(
+                        "no heartbeat from %(peer)s for %(seconds)s s",
+                        peer=core.plan.peer_name,
+                        seconds=f"{silent_s:.1f}",
+                    ),
+                    *(
+                        Sentence("the virtual IP answered on %(name)s", name=name)
+                        if port.unanswered == 0
+                        else Sentence("the virtual IP did not answer on %(name)s", name=name)
+                        for name, port in core.ports.items()
+                    ),
+                    Sentence(
+                        "forced by an operator, without proof that the other gateway had released the virtual IPs"
+                    ),
+                ),
+            )
+            core.emit(HandoverEnded(True, "", 0.0))
+        elif core.is_clone_alive():
+            core.emit(
+                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_REASON), 0.0)
+            )
+        else:
+            core.emit(
+                HandoverEnded(
+                    False,
+                    Sentence(
+                        "A takeover can be forced only on a passive gateway that is past its "
+                        "start-up delay and gets no heartbeats"
+                    ),
+                    0.0,
+                )
+            )
+
+    def _hold_probe_interval_s(self, hold: LeaseWait) -> float:
+        late_s = self.core.now - hold.expiry
+        if not 0 <= late_s < self.core.restart.peer_grace_s():
+            return HOLD_PROBE_INTERVAL_S
+        return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
+
+    def _are_arp_replies_suspect(self) -> bool:
+        """Return whether ARP answers are suspect: heartbeats used to work here, or the peer's MAC is unknown."""
+        core = self.core
+        heartbeats_had_worked = any(port.both_ways_at is not None for port in core.ports.values())
+        return heartbeats_had_worked or not all(core.peer_mac(name) for name in core.ports)
+
+    def forget_peer(self) -> None:
+        """Drop the state caused by a former peer. An adoption continues."""
+        core = self.core
+        self.hold = self.peer_passive_since = self.granted = None
+        self.peer_lease_until = core.now
+        self.ready_until = -NEVER
+        if self.adopting is None:
+            self.probing = None
+        if core.role is Role.PASSIVE and core.phase is not Phase.LISTENING:
+            core.phase = Phase.FOLLOWING
+
+    def end_suspicion(self, path: str) -> None:
+        """Any authenticated message ends a suspicion, a hold, and a wait."""
+        core = self.core
+        if self.probing and self.adopting is None and not self.probing.heard:
+            self.probing = None
+        if self.hold:
+            self.hold = None
+            core.log_event(
+                "hold_ended",
+                "info",
+                Sentence("Heartbeats from %(peer)s arrive again on %(path)s", peer=core.plan.peer_name, path=path),
+            )
+        if core.role is Role.PASSIVE and core.phase in (Phase.SUSPECTING, Phase.HOLDING, Phase.WAITING):
+            core.phase = Phase.FOLLOWING
+            core.reset_probe_counts()
+            self.wait_until = -NEVER
+            self.wait_logged = False
+
+    def _describe_reading(self, name: str, reading: Reading, probing: ProbeRound) -> str:
+        core = self.core
+        address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
+        return {
+            Reading.NO_CARRIER: Sentence("%(name)s had no carrier", name=name),
+            Reading.ANSWERED: Sentence("%(address)s answered on %(name)s", address=address, name=name),
+            Reading.SILENT: Sentence(
+                "%(address)s did not answer on %(name)s for %(ms)s ms",
+                address=address,
+                name=name,
+                ms=f"{(core.now - probing.started) * 1000:.0f}",
+            ),
+            Reading.BLIND: Sentence(
+                "no traffic confirmed that %(name)s works, so unanswered probes there prove nothing", name=name
+            ),
+        }[reading]
+
+    def is_address_unseen(self, port: PortEvidence) -> bool:
+        """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
+
+        A lossy network drops several probes in a row, but still passes heartbeats. If the peer hears this port, the
+        port may be deaf itself, so it must have heard another host since.
+        """
+        if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
+            return False
+        core = self.core
+        index = core.plan.ports.index(port.port)
+        reports = core.peer_ports()
+        heard_there = index < len(reports) and reports[index].peer_seen
+        alive_here = port.peer_heard_at is not None and core.now - port.peer_heard_at < core.plan.timing.path_down_s
+        return (
+            core.role is Role.PASSIVE
+            and core.peer is not None
+            and core.peer.role is Role.ACTIVE
+            and core.is_peer_fresh()
+            and port.carrier
+            and port.strangers(core.now)
+            and (not heard_there or port.was_probed_since_traffic(core.now))
+            and port.unanswered > (UNSEEN_PROBES_ALIVE if alive_here else UNSEEN_PROBES)
+        )

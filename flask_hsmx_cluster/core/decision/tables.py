@@ -1,0 +1,225 @@
+"""The decision tables: pure functions that choose between the two gateways."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from enum import Enum
+
+from ..i18n.sentence import Sentence, joined
+from . import reasons
+from .evidence import Reading
+from .model import REFUSED, WEIGHTS, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, Plan, Role, Term
+
+
+class Verdict(Enum):
+    """The outcome of an unanswered probe round."""
+
+    CLAIM = "claim"
+    HOLD = "hold"
+    WAIT = "wait"
+    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim without proof: gates only postpone a claim
+
+
+#: All heartbeats are gone, a full probe round was unanswered; each case fits one row. None: it does not matter. (an
+#: answer from the peer on some port, a clone of this gateway is heard, silence on a readable port, a gate is closed, no
+#: sign of the peer for three leases) -> verdict
+SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | None, bool | None], Verdict], ...] = (
+    ((True, None, None, None, None), Verdict.HOLD),  # somebody alive renews the address: only our links are broken
+    ((False, True, None, None, None), Verdict.WAIT),  # the clone could claim as well
+    ((False, False, True, False, None), Verdict.CLAIM),  # dead, or off that network
+    ((False, False, True, True, False), Verdict.WAIT),
+    ((False, False, True, True, True), Verdict.CLAIM_UNCONFIRMED),
+    ((False, False, False, None, False), Verdict.WAIT),  # blind everywhere: silence proves nothing
+    ((False, False, False, None, True), Verdict.CLAIM_UNCONFIRMED),
+)
+
+
+def judge_silence(
+    readings: Collection[Reading],
+    gated: bool,
+    clone: bool = False,
+    no_sign: bool = False,
+) -> Verdict:
+    """Return what to do when all heartbeats are gone and a full probe round stayed unanswered.
+
+    :param readings: what each virtual-IP port says; evidence is per port, the role is per node.
+    :param gated: maintenance, or none of the reference addresses can be reached.
+    :param clone: another machine with this gateway's identity is alive.
+    :param no_sign: nothing was heard of the peer for so long that gates open.
+    """
+    observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
+    for pattern, verdict in SILENCE_TABLE:
+        if all(want is None or want == observed for want, observed in zip(pattern, observations, strict=True)):
+            return verdict
+    raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
+
+
+#: Whether a gateway that does not hear its peer may stay active, or claim: (reply, arbiter is required) -> allowed
+ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
+    ((ArbiterReply.GRANTED, None), True),
+    ((ArbiterReply.DENIED, None), False),  # the peer is alive: it serves, or is about to
+    ((ArbiterReply.SILENT, False), True),  # as without an arbiter
+    ((ArbiterReply.SILENT, True), False),
+)
+
+
+def may_serve_alone(reply: ArbiterReply, required: bool) -> bool:
+    """Return whether the arbiter's reply lets a gateway serve without hearing its peer."""
+    for (row_reply, want), allowed in ALONE_TABLE:
+        if row_reply is reply and want in (None, required):
+            return allowed
+    raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
+
+
+def describe_arbiter_reply(reply: ArbiterReply, peer: str) -> str:
+    """Return the arbiter's reply as evidence."""
+    return {
+        ArbiterReply.GRANTED: Sentence("the arbiter allowed this gateway to serve"),
+        ArbiterReply.DENIED: Sentence("the arbiter had already allowed %(peer)s to serve", peer=peer),
+        ArbiterReply.SILENT: Sentence("the arbiter did not answer"),
+    }[reply]
+
+
+def weight(causes: Collection[Cause]) -> int:
+    """Return the total severity of these faults; 0 is healthy."""
+    return sum(WEIGHTS[cause.kind] for cause in causes)
+
+
+def healthier(mine: frozenset[Cause], theirs: frozenset[Cause]) -> bool:
+    """Return whether "theirs" is clearly better. A cause that both suffer from moves nothing."""
+    return weight(theirs - mine) < weight(mine - theirs)
+
+
+@dataclass(frozen=True)
+class TieBreakInfo:
+    """The values that break a tie between two active or two passive gateways."""
+
+    served: bool
+    term: Term
+    position: int
+    causes: frozenset[Cause]
+    node: str
+    maintenance: bool = False
+
+    @classmethod
+    def of(cls, beat: Heartbeat, node: str) -> TieBreakInfo:
+        return cls(beat.served, beat.term, beat.position, beat.causes, node, beat.maintenance)
+
+
+#: The accepted probability that silence is random loss, and the maximum number of probes.
+MAX_FALSE_SILENCE_PROBABILITY = 1e-5
+MAX_PROBES = 10
+
+
+def questions(lost: float, least: int) -> int:
+    """Return how many consecutive unanswered probes count as silence.
+
+    :param lost: the share of frames lost in each direction.
+    :param least: the number without loss.
+    """
+    count = least
+    unanswered = 1 - (1 - lost) ** 2
+    while unanswered**count > MAX_FALSE_SILENCE_PROBABILITY and count < MAX_PROBES:
+        count += 1
+    return count
+
+
+def both_active_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
+    """Return the node that stays active. Criteria in order: served guests, term, data position, health, node id."""
+
+    def rank(gateway: TieBreakInfo) -> tuple[bool, int, int, int, str]:
+        return (gateway.served, gateway.term.counter, gateway.position, -weight(gateway.causes), gateway.node)
+
+    return max(mine, theirs, key=rank).node
+
+
+def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
+    """Return the node that claims when two passives hear each other.
+
+    Criteria in order: kernel accepts the addresses, not in maintenance, health, data position, term, node id.
+    """
+
+    def rank(gateway: TieBreakInfo) -> tuple[tuple[bool, bool, int, int], int, str]:
+        return (_fitness(gateway), gateway.term.counter, gateway.node)
+
+    return max(mine, theirs, key=rank).node
+
+
+def outranks_listening_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
+    """Return whether a passive gateway claims although the peer, which has just started, listens still.
+
+    A listening peer cannot claim yet, so waiting prolongs the outage. Only a fitter peer is waited for.
+    """
+    return _fitness(mine) >= _fitness(theirs)
+
+
+def _fitness(gateway: TieBreakInfo) -> tuple[bool, bool, int, int]:
+    return (REFUSED not in gateway.causes, not gateway.maintenance, -weight(gateway.causes), gateway.position)
+
+
+def why_not_ready(
+    motive: HandoverReason,
+    mine: frozenset[Cause],
+    theirs: frozenset[Cause],
+    listening: bool,
+    maintenance: bool,
+    role: Role,
+    any_carrier: bool,
+) -> str:
+    """Return why this gateway must not be handed the role, in words; empty if it may.
+
+    A gateway that is about to stop hands over to anybody who can hold the address at all.
+    """
+    if role is not Role.PASSIVE:
+        return Sentence("it is not passive")
+    if not any_carrier:
+        return Sentence("none of its guest interfaces has a carrier")
+    if motive is HandoverReason.STOP:
+        return ""
+    if maintenance:
+        return Sentence("it is in maintenance")
+    if listening:
+        return Sentence("it is still in its start-up delay")
+    if motive is HandoverReason.HEALTH:
+        return "" if healthier(theirs, mine) else Sentence("it is not healthier")
+    return Sentence("it is less healthy: %(causes)s", causes=in_words(mine - theirs)) if healthier(mine, theirs) else ""
+
+
+def _describe_cause(kind: CauseKind, name: str) -> str:
+    """Return a fault without a tense: it describes the present health as well as a past failover."""
+    return {
+        CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
+        CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s despite other traffic", port=name),
+        CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
+        CauseKind.DATABASE: Sentence("database unavailable"),
+        CauseKind.DISK: Sentence("disk nearly full"),
+        CauseKind.SERVICE: Sentence("failed check %(name)s", name=name),
+        CauseKind.REFUSED: Sentence("virtual IP rejected by the kernel"),
+        CauseKind.ENSLAVED: Sentence("%(port)s in a bridge or bond", port=name),
+        CauseKind.UNREACHABLE: Sentence("no replies to guests on %(port)s", port=name),
+        CauseKind.NO_UPLINK: Sentence("no way to the internet for guests"),
+    }[kind]
+
+
+def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
+    """Return faults as text for people.
+
+    :param plan: has the names of ports and checks.
+    """
+
+    def describe(cause: Cause) -> str:
+        checked = cause.kind is CauseKind.SERVICE
+        names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
+        number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
+        return _describe_cause(cause.kind, names[cause.port] if cause.port < len(names) else number)
+
+    return joined(map(describe, sorted(causes)), ", ") or Sentence("no faults")
+
+
+def describe_grant(grant: Heartbeat, plan: Plan) -> str:
+    """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
+    peer = plan.peer_name
+    if grant.motive is HandoverReason.HEALTH and grant.causes:
+        return Sentence("%(peer)s had a fault (%(causes)s)", peer=peer, causes=in_words(grant.causes, plan))
+    return reasons.received(peer)[grant.motive]

@@ -1,0 +1,246 @@
+"""The takeover sequence, and the terms that number takeovers.
+
+Taking over:  promote the database, prepare the services, claim the addresses.
+Handing over: retire the services, yield the database, release the addresses.
+
+Services need a writable database, so they start after it and stop before it. A step with nothing to do is skipped.
+Every other step ends with its worker's answer or with a timeout, so no worker can keep guests offline.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from ..i18n.sentence import Sentence
+from . import events
+from .model import MAX_TERM, NEVER, HandoverReason, Term
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: Timeouts of the steps, s.
+PROMOTE_TIMEOUT_S = 0.1
+YIELD_TIMEOUT_S = 0.2
+SERVICES_TIMEOUT_S = 1.0
+#: Terms reserved on disk at a time, and the remainder at which more are reserved.
+TERM_BLOCK = 10
+TERMS_LOW = 5
+
+
+class State(Enum):
+    """The step that is waiting for its worker."""
+
+    IDLE = auto()
+    PROMOTING_DATABASE = auto()
+    PREPARING_SERVICES = auto()
+    RETIRING_SERVICES = auto()
+    YIELDING_DATABASE = auto()
+
+
+class Takeover:
+    """The state machine that orders database, services and addresses."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.state = State.IDLE
+        self.timeout_at = NEVER
+        self._peer_released = self._services_retired = False
+
+    def _enter(self, state: State, timeout_s: float = NEVER) -> None:
+        self.state = state
+        self.timeout_at = self.core.now + timeout_s
+
+    # Taking over ----------------------------------------------------------------------------------------
+
+    def take_over(self, peer_released: bool) -> None:
+        """Begin with the database. ``peer_released``: the peer's active-only services have certainly stopped."""
+        self._peer_released = peer_released
+        if self.core.plan.data:
+            self._enter(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
+            self.core.emit(events.PromoteData(self.core.term))
+        else:
+            self._prepare_services()
+
+    def _prepare_services(self) -> None:
+        core = self.core
+        if core.plan.services and core.term != core.start.adopt:  # adopted addresses are still leased: do not wait
+            self._enter(State.PREPARING_SERVICES, self.services_timeout_s())
+            core.emit(events.PrepareServices(core.term))
+        else:
+            self._claim_addresses()
+
+    def _claim_addresses(self) -> None:
+        core = self.core
+        self._enter(State.IDLE)
+        core.active.start_renewing()
+        core.emit(events.Claim(core.term, self._peer_released or core.term == core.start.adopt))
+
+    # Handing over ---------------------------------------------------------------------------------------
+
+    def hand_over(self, why: str) -> None:
+        """Begin with the services. The peer has reported that it is ready, and may repeat that."""
+        if self.state is State.RETIRING_SERVICES:
+            return
+        if self.core.plan.services:
+            self._services_retired = True
+            self._enter(State.RETIRING_SERVICES, self.services_timeout_s())
+            self.core.emit(events.RetireServices(why))
+        else:
+            self._yield_database()
+
+    def _yield_database(self) -> None:
+        if self.core.data.writable:
+            self.core.data.writable = False
+            self._enter(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
+            self.core.emit(events.YieldData(bulk=self._is_planned()))
+        else:
+            self._finish_handover(True, "")
+
+    def _is_planned(self) -> bool:
+        """Return whether the handover is abandoned if the peer lacks a write."""
+        handover = self.core.active.handover
+        urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
+        return handover is not None and not handover.forced and handover.motive not in urgent
+
+    def _finish_handover(self, confirmed: bool, problem: str) -> None:
+        self._enter(State.IDLE)
+        self.core.active.grant_or_abort(confirmed, problem)  # leads to release() or roll_back()
+
+    def release(self) -> None:
+        """Release the addresses and demote the database, from any state."""
+        self._enter(State.IDLE)
+        self._services_retired = False
+        self.core.emit(events.Release())
+        self.core.data.reset()
+        if self.core.plan.data:
+            self.core.emit(events.DemoteData())
+
+    def roll_back(self) -> None:
+        """Take services and database back after a failed handover. Their pending answers no longer count."""
+        core = self.core
+        promote = core.plan.data and not core.data.writable
+        if self.state is State.RETIRING_SERVICES or (self.yielding and promote):
+            self._enter(State.IDLE)
+        if self._services_retired:
+            self._services_retired = False
+            core.emit(events.KeepServices())
+        if promote:
+            core.emit(events.PromoteData(core.term))
+
+    # Answers and timeouts -------------------------------------------------------------------------------
+
+    def on_database_promoted(self, event: events.DataPromoted) -> None:
+        """Record the result, even a late one. The takeover continues after a failure, too."""
+        core = self.core
+        if event.ok:
+            core.data.writable = core.term == event.term and core.is_active()
+            if core.data.writable and core.behind:
+                core.log_event(
+                    "data_stale",
+                    "critical" if core.plan.synchronous else "warning",
+                    Sentence("This gateway's data may be older than %(peer)s's", peer=core.plan.peer_name),
+                    (
+                        Sentence(
+                            "%(peer)s may have accepted writes without replicating them to this gateway",
+                            peer=core.plan.peer_name,
+                        ),
+                    ),
+                )
+        else:
+            core.log_event(
+                "data_not_writable",
+                "critical",
+                Sentence("The database could not be made writable: %(text)s", text=event.text),
+            )
+        if self.state is State.PROMOTING_DATABASE and event.term == core.term:
+            self._prepare_services()
+
+    def on_services_ready(self, event: events.ServicesReady) -> None:
+        if self.state is State.PREPARING_SERVICES and not event.retired and event.term == self.core.term:
+            self._claim_addresses()
+        elif self.state is State.RETIRING_SERVICES and event.retired:
+            self._yield_database()
+
+    def on_database_yielded(self, event: events.DataYielded) -> None:
+        if self.yielding:
+            self.core.data.synchronous = False
+            self._finish_handover(event.ok, event.text)
+
+    def on_timeout(self) -> None:
+        """Continue without the worker's answer."""
+        core = self.core
+        if self.state is State.PROMOTING_DATABASE:
+            core.log_event(
+                "data_late",
+                "warning",
+                Sentence("The takeover continued before the database was ready"),
+                (Sentence("waited %(ms)s ms", ms=f"{PROMOTE_TIMEOUT_S * 1000:.0f}"),),
+            )
+            self._prepare_services()
+        elif self.state is State.YIELDING_DATABASE:
+            self.on_database_yielded(
+                events.DataYielded(
+                    False, Sentence("no confirmation within %(ms)s ms", ms=f"{YIELD_TIMEOUT_S * 1000:.0f}")
+                ),
+            )
+        else:
+            retiring = self.state is State.RETIRING_SERVICES
+            text = (
+                Sentence("The failover continued before services and hooks had stopped")
+                if retiring
+                else Sentence("The takeover continued before services and hooks were ready")
+            )
+            core.log_event(
+                "services_late",
+                "warning",
+                text,
+                (Sentence("waited %(seconds)s s", seconds=f"{self.services_timeout_s():.1f}"),),
+            )
+            self.on_services_ready(events.ServicesReady(core.term, retiring))
+
+    def services_timeout_s(self) -> float:
+        """Return at most half a lease: the write lease is already granted, and must outlast the wait."""
+        return min(SERVICES_TIMEOUT_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
+
+    @property
+    def yielding(self) -> bool:
+        return self.state is State.YIELDING_DATABASE
+
+    def renews_write_lease(self) -> bool:
+        """Return False once the write lease is being yielded, or has been extended for a restart."""
+        return self.core.plan.data and not self.yielding and not self.core.restart.agreed
+
+
+class Terms:
+    """Term counters, reserved on disk before they are needed (hard case ``terms``)."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self._next = core.start.next_term
+        self._reserved_to = self._reserving = core.start.reserved_to
+
+    def is_exhausted(self) -> bool:
+        """Return whether the counter is exhausted. It is never reset within a cluster."""
+        return self._next > MAX_TERM
+
+    def allocate(self) -> Term:
+        """Return the next term and mark it as used."""
+        self._next += 1
+        return Term(self._next - 1, self.core.plan.node)
+
+    def is_reserved(self, term: Term) -> bool:
+        return term.counter <= self._reserved_to
+
+    def observe(self, term: Term) -> None:
+        """Stay above every counter seen, and reserve more when few are left.
+
+        A peer reports no term after a power cut, but the next term must still follow its last one.
+        """
+        self._next = max(self._next, term.counter + 1)
+        if self._next + TERMS_LOW > self._reserving and self._reserving < MAX_TERM:
+            self._reserving = min(self._next + TERM_BLOCK, MAX_TERM)
+            self.core.emit(events.ReserveTerms(self._reserving))
+
+    def on_reserved(self, event: events.TermsReserved) -> None:
+        self._reserved_to = max(self._reserved_to, event.upto)

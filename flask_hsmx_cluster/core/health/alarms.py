@@ -1,0 +1,131 @@
+"""Alarms: conditions that need an operator's attention for as long as they last."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, TypedDict
+
+from ..i18n.sentence import Sentence
+from .status import AlarmStatus
+
+#: Stores an event, given its kind, severity and text.
+RecordEvent = Callable[[str, str, str], None]
+#: The keys of alarms that report what an operator does on purpose. Nobody is notified of them.
+PLANNED = frozenset({"maintenance", "restart"})
+#: An alarm is sent only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
+OUTLIVE_DELAY_S = 30.0
+_SELECTED = float("-inf")
+
+
+class AlarmJson(TypedDict):
+    key: str
+    severity: str
+    text: str
+    remedy: str
+
+
+class Alarm(NamedTuple):
+    """One condition. ``severity`` is ``warning`` or ``critical``."""
+
+    key: str
+    severity: str
+    text: str
+    remedy: str = ""
+
+    def as_dict(self) -> AlarmJson:
+        return {"key": self.key, "severity": self.severity, "text": self.text, "remedy": self.remedy}
+
+
+class AlarmRegistry:
+    """The raised alarms of one source, and their ages. Thread-safe; readers never wait. Times are boot time in s.
+
+    :param record: gets an event ``alarm_<key>`` when an alarm is raised or cleared.
+    :param unique: the field that identifies an alarm.
+    """
+
+    def __init__(self, record: RecordEvent | None = None, unique: str = "key") -> None:
+        self.record = record
+        self._unique = unique
+        self._lock = threading.Lock()
+        self._raised: dict[str, tuple[Alarm, float]] = {}  # replaced as a whole, never changed in place
+
+    def update(self, alarms: Iterable[Alarm], now: float) -> None:
+        """Raise these alarms and clear all others. An alarm keeps its age when its other fields change."""
+        present = {getattr(alarm, self._unique): alarm for alarm in alarms}
+        if not present and not self._raised:
+            return
+        with self._lock:
+            before = self._raised
+            kept = {key: (present[key], since) for key, (_, since) in before.items() if key in present}
+            new = {key: (alarm, now) for key, alarm in present.items() if key not in before}
+            self._raised = kept | new
+            if self.record:
+                for alarm, _ in new.values():
+                    self.record(f"alarm_{alarm.key}", alarm.severity, alarm.text)
+                for alarm in (alarm for key, (alarm, _) in before.items() if key not in present):
+                    self.record(f"alarm_{alarm.key}", "info", Sentence("Over: %(text)s", text=alarm.text))
+
+    def clear(self) -> None:
+        """Forget all alarms without recording events."""
+        self._raised = {}
+
+    def raised(self) -> list[Alarm]:
+        """Return the alarms, oldest first."""
+        return [alarm for alarm, _ in self._raised.values()]
+
+    def age_s(self, key: str, now: float) -> float:
+        """Return how long an alarm has lasted; 0 if it is not raised."""
+        return max(0.0, now - self._raised.get(key, (None, now))[1])
+
+    def as_dicts(self, now: float) -> list[AlarmStatus]:
+        """Return the alarms as the status shows them."""
+        return [
+            {
+                "key": alarm.key,
+                "severity": alarm.severity,
+                "text": alarm.text,
+                "remedy": alarm.remedy,
+                "since_s": round(self.age_s(key, now), 1),
+            }
+            for key, (alarm, _) in self._raised.items()
+        ]
+
+
+class CauseFilter:
+    """Selects the alarms that people are notified of: one for each cause."""
+
+    def __init__(self) -> None:
+        self._due_at: dict[str, float] = {}  # by key; replaced as a whole, so threads need no lock
+
+    def select(self, alarms: Iterable[AlarmStatus], now: float) -> list[AlarmStatus]:
+        """Return the root causes among the alarms of a status.
+
+        An alarm that was selected stays so until it ends, because its absence would be taken for an all-clear.
+
+        :param now: boot time, s.
+        """
+        unplanned = [alarm for alarm in alarms if alarm["key"] not in PLANNED]
+        due_at = {alarm["key"]: self._next_due_at(alarm, now) for alarm in unplanned}
+        self._due_at = due_at
+        return [alarm for alarm in unplanned if due_at[alarm["key"]] == _SELECTED]
+
+    def _next_due_at(self, alarm: AlarmStatus, now: float) -> float:
+        due_at = self._due_at.get(alarm["key"], now)
+        if alarm.get("cause") and due_at != _SELECTED:
+            return now + OUTLIVE_DELAY_S
+        return _SELECTED if now >= due_at else due_at
+
+
+def by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
+    """Return the alarms of a status with the critical ones first."""
+    return sorted(alarms, key=lambda alarm: alarm["severity"] != "critical")
+
+
+def root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
+    """Return the alarms of a status that follow from no other, the critical ones first.
+
+    In a status, an alarm's ``cause`` is the key of the root cause that it follows from, or None. An agent of version
+    0.2.0 reports no such field.
+    """
+    return by_severity(alarm for alarm in alarms if not alarm.get("cause"))

@@ -1,0 +1,85 @@
+"""Readiness for a failover, as one list of proofs. A proof is what a part last observed, and when."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..i18n.sentence import Sentence
+from ..values import between, write
+from .status import ProofState, ProofStatus, ReadinessStatus
+
+#: An observation counts for this long, unless its part states another age, s.
+MAX_AGE_S = 30.0
+#: A failover on request waits this long for the proofs, s.
+READY_TIMEOUT_S = 5.0
+
+
+@dataclass(frozen=True)
+class Proof:
+    """The last observation of one part that a failover depends on.
+
+    :param key: names the part for programs, such as ``files_portal``. It is unique on its gateway.
+    :param subject: names the part for people, such as "Directory portal".
+    :param holds: whether the part worked when it was observed.
+    :param text: one sentence that says what was seen. If the proof fails, it is the reason for "not ready".
+    :param observed_at: boot time of the observation, s; None if there has been none.
+    :param max_age_s: an older observation proves nothing.
+    """
+
+    key: str
+    subject: str
+    holds: bool = False
+    text: str = ""
+    observed_at: float | None = None
+    max_age_s: float = MAX_AGE_S
+
+    def evaluate(self, gateway: str, now: float) -> Evidence:
+        """Return the proof's state at a boot time, as this gateway reports it."""
+        age_s = None if self.observed_at is None else round(max(0.0, now - self.observed_at), 1)
+        if age_s is None or age_s > self.max_age_s:
+            text = Sentence("%(subject)s: no recent observation.", subject=self.subject)
+            return Evidence(self.key, gateway, self.subject, "unknown", text, age_s)
+        return Evidence(self.key, gateway, self.subject, "proven" if self.holds else "failed", self.text, age_s)
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """One line of the list: a proof with its state.
+
+    :param gateway: the name of the gateway that observed it; empty for what both know from their heartbeats.
+    :param age_s: time since the observation; None if there has been none.
+    """
+
+    key: str
+    gateway: str
+    subject: str
+    state: ProofState
+    text: str
+    age_s: Annotated[float, between(0, 1e10)] | None
+
+    def reason(self) -> str:
+        """Return the text with the name of the gateway that it speaks of."""
+        return Sentence("%(name)s: %(fault)s", name=self.gateway, fault=self.text) if self.gateway else self.text
+
+
+@dataclass(frozen=True)
+class Readiness:
+    """The answer to "Would a failover work now?". It is yes only if every line is proven."""
+
+    evidence: Sequence[Evidence]
+
+    @property
+    def ready(self) -> bool:
+        return all(line.state == "proven" for line in self.evidence)
+
+    def reasons(self) -> list[str]:
+        """Return why a failover would not work: what has failed, then what is unknown."""
+        lines = [line for state in ("failed", "unknown") for line in self.evidence if line.state == state]
+        return list(dict.fromkeys(line.reason() for line in lines))
+
+    def as_dict(self) -> ReadinessStatus:
+        """Return the key ``readiness`` of the status."""
+        proofs: list[ProofStatus] = write(self.evidence)
+        return {"ready": self.ready, "reasons": self.reasons(), "proofs": proofs}

@@ -1,0 +1,107 @@
+"""Notices that this gateway serves again after an absence, during which the peer may have served unseen.
+
+Only the peer can say whether it did. Every boot counts as an absence, so nothing is stored on disk. Shared memory
+carries the state across a restart of the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from .. import values
+from ..decision.model import Role, Start, Term
+from ..health.alarms import Alarm
+from ..i18n.sentence import Sentence
+from ..linux.clock import machine_boot_id
+
+if TYPE_CHECKING:
+    from ..decision.core import Core
+
+#: A peer that was silent before is not expected to boot, wait for this gateway and serve within this time, s.
+MAX_PAUSE_S = 60.0
+
+
+@dataclass(frozen=True)
+class _Record:
+    """The state that survives a restart of the agent.
+
+    :param in_doubt: the peer may have served, and has not been heard since.
+    :param alone_at: boot time, s, at which this gateway last served beside a silent peer.
+    """
+
+    boot_id: str
+    in_doubt: bool = False
+    alone_at: float | None = None
+
+
+class AbsenceTracker:
+    """Checks the core once a second.
+
+    :param path: a file in shared memory.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._boot_id = machine_boot_id()
+        self._record = _Record(self._boot_id)
+        self._term: Term | None = None  # in which this gateway served last, unless it has followed the peer since
+
+    def begin(self, start: Start, now: float) -> None:
+        """Decide whether the time before this agent's start was an absence."""
+        self._record = self._load()
+        self._term = start.adopt
+        uninterrupted = start.claim or start.adopt is not None or self._paused_briefly(now)
+        self._store(self._record.in_doubt or not uninterrupted, self._record.alone_at)
+
+    def tick(self, core: Core, now: float) -> None:
+        active = core.role is Role.ACTIVE
+        if not core.plan.peer or core.is_peer_fresh():
+            self._term = core.term if active else None
+            self._store(in_doubt=False, alone_at=None)
+        elif active:
+            # A new term: it stalled, was cut off, or its addresses expired before the agent was back.
+            interrupted = self._term not in (None, core.term) and not self._paused_briefly(now)
+            self._term = core.term
+            self._store(self._record.in_doubt or interrupted, now)
+
+    def alarms(self, core: Core) -> Iterator[Alarm]:
+        """Yield the alarm, unless the core raises it because it knows that its data is behind."""
+        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind:
+            return
+        peer = core.plan.peer_name
+        text = Sentence(
+            "This gateway serves, but %(peer)s may have newer data: it may have served while this gateway was away.",
+            peer=peer,
+        )
+        if core.plan.data:
+            remedy = Sentence(
+                "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
+                peer=peer,
+            )
+        else:  # its settings and files may be newer
+            remedy = Sentence("Bring %(peer)s back if you can, so that no data is missing.", peer=peer)
+        yield Alarm("stale", "critical", text, remedy)
+
+    def _paused_briefly(self, now: float) -> bool:
+        return self._record.alone_at is not None and now - self._record.alone_at < MAX_PAUSE_S
+
+    def _load(self) -> _Record:
+        with contextlib.suppress(OSError, ValueError, RecursionError):
+            record = values.read(_Record, json.loads(self._path.read_bytes()))
+            if record.boot_id == self._boot_id:
+                return record
+        return _Record(self._boot_id)
+
+    def _store(self, in_doubt: bool, alone_at: float | None) -> None:
+        if (in_doubt, alone_at) == (self._record.in_doubt, self._record.alone_at):
+            return
+        self._record = _Record(self._boot_id, in_doubt, alone_at)
+        new = self._path.with_suffix(".new")
+        with contextlib.suppress(OSError):  # the term cannot be kept either, and that is reported
+            new.write_text(json.dumps(asdict(self._record)))
+            new.replace(self._path)

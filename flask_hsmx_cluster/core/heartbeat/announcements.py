@@ -1,0 +1,175 @@
+"""Gratuitous ARP and neighbour advertisements for shared addresses: built once, sent in batches."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from ..decision.model import NEVER
+from ..linux.frames import FrameRequest, Frames, build_frames
+from ..linux.ports import Port, forwards
+from . import topology
+from .topology import Membership
+
+#: Frames per batch, and the interval between batches, s: after a takeover (a batch takes 2 ms), and for repetitions.
+BATCH_SIZE = 250
+BATCH_INTERVAL_S = 0.001
+REPEAT_BATCH_SIZE = 20
+REPEAT_BATCH_INTERVAL_S = 0.02
+#: Retry interval while the send queue is full, s.
+QUEUE_FULL_RETRY_S = 0.005
+
+
+@dataclass(frozen=True)
+class PortFrames:
+    """The frames of one port.
+
+    :param addresses: for each virtual IP and network its frames.
+    :param probes: ask for the addresses by which the port is watched.
+    :param references: ask for the reference addresses.
+    :param aliases: for each IP alias its frames.
+    """
+
+    addresses: list[Frames] = field(default_factory=list)
+    probes: list[bytes] = field(default_factory=list)
+    references: list[bytes] = field(default_factory=list)
+    aliases: list[Frames] = field(default_factory=list)
+
+
+class FrameCache:
+    """Builds and caches frames. Building takes 0.5 s or more, so it never runs on the loop's thread."""
+
+    def __init__(self) -> None:
+        self._known: dict[FrameRequest, Frames] = {}
+
+    def frames(self, requests: list[FrameRequest]) -> list[Frames]:
+        """Return the frames for each request.
+
+        :raises NetworkError: scapy could not build them.
+        """
+        new = [request for request in dict.fromkeys(requests) if request not in self._known]
+        if new:
+            self._known.update(zip(new, build_frames(new), strict=True))
+        return [self._known[request] for request in requests]
+
+    def build(self, membership: Membership, ports: dict[str, Port]) -> dict[str, PortFrames]:
+        """Return the frames of every port with a shared address, or with a reference in its networks.
+
+        :raises NetworkError: scapy could not build them.
+        """
+        by_port = topology.shared_by_port(membership.settings)
+        watched = topology.watched_addresses(membership.settings)
+        references_by_port = topology.reference_addresses(membership.settings, ports)
+        requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
+        for name in {**by_port, **references_by_port}:
+            if name not in ports:
+                continue
+            factory = _FrameRequestFactory(membership, ports[name])
+            addresses = [factory.frames(shared) for shared in by_port.get(name, ()) if not shared.alias]
+            aliases = [factory.frames(shared) for shared in by_port.get(name, ()) if shared.alias]
+            probes = [factory.frames(shared) for shared in watched.get(name, ())]
+            references = [FrameRequest(address, ports[name].mac) for address in references_by_port.get(name, ())]
+            requests_by_port[name] = (addresses, probes, references, aliases)
+        self.frames([request for groups in requests_by_port.values() for group in groups for request in group])
+        return {
+            name: PortFrames(
+                self.frames(addresses),
+                [built.probe for built in self.frames(probes)],
+                [built.probe for built in self.frames(references)],
+                self.frames(aliases),
+            )
+            for name, (addresses, probes, references, aliases) in requests_by_port.items()
+        }
+
+
+class _FrameRequestFactory:
+    """Creates the frame requests of one port."""
+
+    def __init__(self, membership: Membership, port: Port) -> None:
+        self._port = port
+        self._virtual = topology.virtual_mac_of(membership.settings, port.name)
+        # A neighbour advertisement without the router flag makes guests forget their router.
+        advertised = port.name in topology.advertisements_by_port(membership.settings)
+        self._router = advertised or bool(forwards(port.name, 6))
+
+    def frames(self, shared: topology.PlannedAddress) -> FrameRequest:
+        mac = self._virtual if shared.virtual_mac else self._port.mac
+        router = shared.address.version == 6 and self._router
+        return FrameRequest(str(shared.address.ip), mac, router, self._port.mac)
+
+
+class Sender(Protocol):
+    """Sends frames on ports; False where a port's queue is full."""
+
+    def send(self, port: str, frame: bytes) -> bool: ...
+
+    def close(self) -> None: ...
+
+
+class Announcer:
+    """The queue of announcements, on the loop's thread.
+
+    A flooded switch drops frames or disables the port (hard case ``announcements``), and the loop must not miss a
+    heartbeat. So aliases go out in batches, and each alias gets its first frame before any gets its second.
+    """
+
+    def __init__(self, sender: Sender) -> None:
+        self._sender = sender
+        self._waiting: deque[tuple[str, bytes]] = deque()
+        self._batch_size = BATCH_SIZE
+        self._interval_s = BATCH_INTERVAL_S
+        self.due = NEVER  #: when the next batch is due, boot time in s
+
+    def announce(
+        self, frames: Mapping[str, PortFrames], neighbours: Mapping[str, Sequence[bytes]], again: bool, now: float
+    ) -> None:
+        """Announce virtual IPs and networks now, and aliases from now on.
+
+        :param frames: by port.
+        :param neighbours: MACs that also get a unicast frame, by port.
+        :param again: a repetition, in which aliases are sent more slowly.
+        """
+        for port, port_frames in frames.items():
+            for built in port_frames.addresses:
+                for frame in built.announcements:
+                    self._sender.send(port, frame)
+                for mac in neighbours.get(port, ()):
+                    self._sender.send(port, mac + built.announcements[-1][6:])
+        aliases = [(port, built.announcements) for port, port_frames in frames.items() for built in port_frames.aliases]
+        if again and self._waiting:
+            return  # the first round is not over yet
+        forms = max((len(announcements) for _port, announcements in aliases), default=0)
+        self._waiting = deque(
+            (port, announcements[form])
+            for form in range(forms)
+            for port, announcements in aliases
+            if form < len(announcements)
+        )
+        self._batch_size, self._interval_s = (
+            (REPEAT_BATCH_SIZE, REPEAT_BATCH_INTERVAL_S) if again else (BATCH_SIZE, BATCH_INTERVAL_S)
+        )
+        self.due = now if self._waiting else NEVER
+        self.step(now)
+
+    def step(self, now: float) -> None:
+        """Send the next batch, if it is due."""
+        if now < self.due:
+            return
+        self.due = now + self._interval_s
+        for _ in range(min(self._batch_size, len(self._waiting))):
+            if not self._sender.send(*self._waiting[0]):
+                self.due = now + QUEUE_FULL_RETRY_S
+                return
+            self._waiting.popleft()
+        if not self._waiting:
+            self.due = NEVER
+
+    def stop(self) -> None:
+        """Drop pending announcements: the addresses now belong to the peer."""
+        self._waiting.clear()
+        self.due = NEVER
+
+    def close(self) -> None:
+        self._sender.close()

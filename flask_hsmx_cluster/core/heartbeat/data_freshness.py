@@ -1,0 +1,81 @@
+"""Records which gateway wrote last, in case this one later starts alone."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import TYPE_CHECKING
+
+from ..decision.model import NO_TERM, Role
+from ..health.data_freshness import DataFreshness
+
+if TYPE_CHECKING:
+    from ..decision.core import Core
+    from ..store.background_writer import StoreWriter
+
+#: Interval of recording that this gateway is in sync, s.
+IN_SYNC_WRITE_INTERVAL_S = 60.0
+
+
+#: Without a shared database or a peer, there is nothing to compare.
+UNSHARED = DataFreshness()
+
+
+class FreshnessTracker:
+    """Checks the core once a second, and stores changes in the background."""
+
+    def __init__(self, writer: StoreWriter) -> None:
+        self._writer = writer
+        self._written_at = 0.0
+        self.known = DataFreshness()
+
+    def load(self) -> DataFreshness:
+        """Return what was known when the agent stopped."""
+        self.known = self._writer.store.data_freshness()
+        return self.known
+
+    def tick(self, core: Core, degraded_since: float | None, now: float) -> None:
+        """Store the freshness if it has changed.
+
+        :param degraded_since: since when an active gateway confirms its writes alone, boot time in s, or None.
+        """
+        if not core.plan.data and self.known == UNSHARED:
+            return
+        freshness = current_freshness(self.known, core, degraded_since, now, datetime.now(UTC))
+        changed = replace(freshness, in_step_at="") != replace(self.known, in_step_at="")
+        if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
+            self.known = freshness
+            self._written_at = now
+            self._writer.keep("standing", lambda: self._writer.store.save_data_freshness(freshness))
+
+
+def current_freshness(
+    known: DataFreshness, core: Core, degraded_since: float | None, now: float, wall: datetime
+) -> DataFreshness:
+    """Return the current freshness, given the previous one."""
+    if not core.plan.data or not core.plan.peer:
+        return UNSHARED
+    timestamp = wall.isoformat(timespec="seconds")
+    if core.role is Role.ACTIVE:
+        degraded_at = (
+            ""
+            if degraded_since is None
+            else (known.degraded_at or (wall - timedelta(seconds=now - degraded_since)).isoformat(timespec="seconds"))
+        )
+        return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
+    if not core.peer_was_active or core.peer_synchronous is None:
+        return known
+    # A gateway that has just given up its term had everything until this moment.
+    in_step = not core.behind or (not known.followed and core.term != NO_TERM)
+    in_step_at = timestamp if in_step else known.in_step_at
+    return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
+
+
+def boot_time_of(wall: str, now: float) -> float | None:
+    """Return the boot time, s, of a moment of the wall clock; None if there is none. For display only."""
+    if not wall:
+        return None
+    try:
+        return now - max(0.0, (datetime.now(UTC) - datetime.fromisoformat(wall)).total_seconds())
+    except (ValueError, TypeError):
+        return None

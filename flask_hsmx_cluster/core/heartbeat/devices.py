@@ -1,0 +1,217 @@
+"""Reads ports, makes virtual MAC devices and probes addresses, outside of the loop and over separate sockets."""
+
+from __future__ import annotations
+
+import select
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from ...errors import NetworkError
+from ..health.ports import PortJson
+from ..i18n.sentence import Sentence
+from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, place_on_port
+from ..linux.frames import FrameRequest
+from ..linux.netlink import RequestSocket
+from ..linux.packet_socket import AddressClaim, PortSocket
+from ..linux.ports import Port, read_ports
+from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
+from ..settings.model import router_of
+from . import topology
+from .announcements import FrameCache
+from .topology import Membership
+
+#: Probes per port and second. ARP inspection disables a port at 15 packets a second, and the heartbeat loop sends
+#: probes too (hard case ``announcements``).
+PROBES_PER_S = 10
+#: Timeout for the answer to the last probe, s.
+LAST_ANSWER_TIMEOUT_S = 0.5
+
+
+def ports_now() -> list[Port]:
+    """Return the machine's ports. It opens its own socket, so any thread may call it."""
+    requests = RequestSocket()
+    try:
+        return read_ports(requests)
+    finally:
+        requests.close()
+
+
+def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
+    """Return a port as the control socket carries it, without the ``shared`` addresses."""
+    own = [
+        str(address.interface)
+        for address in port.addresses
+        if str(address.interface.ip) not in shared and not address.interface.is_link_local
+    ]
+    expiring = {str(address.interface) for address in port.addresses if address.valid_s is not None}
+    return {
+        "name": port.name,
+        "mac": port.mac,
+        "carrier": port.carrier,
+        "addresses": own,
+        "leased": [address for address in own if address in expiring],
+        "kind": port.kind,
+        "mtu": port.mtu,
+    }
+
+
+def mac_of(port: Port) -> bytes:
+    """Return the six bytes of a port's MAC."""
+    return bytes.fromhex(port.mac.replace(":", ""))
+
+
+def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
+    """Return the devices of virtual MACs, by port; they are made where they are missing."""
+    macs = {
+        name: topology.virtual_mac_of(membership.settings, name)
+        for name in topology.watched_port_names(membership.settings)
+    }
+    macs = {name: mac for name, mac in macs.items() if name in ports}
+    requests = RequestSocket()
+    try:
+        return {name: ensure_device(requests, ports[name], mac) for name, mac in macs.items() if mac}
+    finally:
+        requests.close()
+
+
+def create_lease(
+    membership: Membership, requests: RequestSocket, ports: dict[str, Port], devices: dict[str, Port]
+) -> AddressLease:
+    """Return the lease of all shared addresses and routes whose ports this machine has."""
+    settings = membership.settings
+    wanted = topology.planned_addresses(settings)
+    ours = {planned.address.ip for planned in wanted}  # a copy that a boot script has set is no own address
+    ports = {
+        name: replace(port, addresses=tuple(own for own in port.addresses if own.interface.ip not in ours))
+        for name, port in ports.items()
+    }
+    shared = [
+        place_on_port(
+            planned.address, ports[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
+        )
+        for planned in wanted
+        if planned.port in ports
+    ]
+    by_address = {address.interface.ip: address for address in shared}
+    routes = []
+    for route in settings.routes:
+        router_network = router_of(settings, route)
+        if router_network is not None and (address := by_address.get(router_network[1].ip)) is not None:
+            # Beside an own address the router's network is on the port, not on the virtual MAC's device.
+            beside_own = address.interface != router_network[1]
+            index = ports[address.port].index if beside_own else address.index
+            routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
+    return AddressLease(requests, choose_sources(shared, ports), settings.advanced.lease_s, routes)
+
+
+def remove_virtual_devices(keep: set[str]) -> None:
+    """Remove the devices that no address needs any more."""
+    requests = RequestSocket()
+    try:
+        for port in read_ports(requests):
+            if is_virtual(port) and port.name not in keep:
+                remove_device(requests, port)
+    finally:
+        requests.close()
+
+
+def find_address_owners(cache: FrameCache, port: str, address: str, timeout_s: float) -> list[str]:
+    """Return the MACs that answer for an address on a port, as soon as there is one.
+
+    :raises NetworkError: there is no such port, or it cannot be probed.
+    """
+    device = next((candidate for candidate in ports_now() if candidate.name == port), None)
+    if device is None or not device.mac:
+        raise NetworkError(
+            Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
+        )
+    frames = cache.frames([FrameRequest(address, device.mac)])[0]
+    wire = PortSocket(port, device.index, mac_of(device))
+    try:
+        return sorted(probe_until_answered(wire, frames.probe, address, timeout_s))
+    finally:
+        wire.close()
+
+
+def find_owners_of_addresses(
+    cache: FrameCache, wanted: Mapping[str, Sequence[str]]
+) -> dict[tuple[str, str], list[str]]:
+    """Return the MACs that answer for addresses, by port and address; a port that is not there is left out.
+
+    :raises NetworkError: a port cannot be probed.
+    """
+    ports = [port for port in ports_now() if port.name in wanted and port.mac]
+    requests = {port.name: [FrameRequest(address, port.mac) for address in wanted[port.name]] for port in ports}
+    cache.frames(
+        [request for port_requests in requests.values() for request in port_requests]
+    )  # in one process for all
+    probes = {
+        name: [
+            (request.address, frames.probe)
+            for request, frames in zip(port_requests, cache.frames(port_requests), strict=True)
+        ]
+        for name, port_requests in requests.items()
+    }
+    wires: dict[str, PortSocket] = {}
+    try:
+        for port in ports:
+            wires[port.name] = PortSocket(port.name, port.index, mac_of(port))
+        return {place: sorted(macs) for place, macs in probe_at_safe_rate(wires, probes).items()}
+    finally:
+        for wire in wires.values():
+            wire.close()
+
+
+def probe_at_safe_rate(
+    wires: Mapping[str, PortSocket], probes: Mapping[str, Sequence[tuple[str, bytes]]]
+) -> dict[tuple[str, str], set[str]]:
+    """Probe each address once, on all ports in parallel, slowly enough for switches with ARP inspection.
+
+    :param probes: addresses with the frames that ask for them, by port.
+    :return: by port and address the MACs that answered, where one did.
+    """
+    answers: dict[tuple[str, str], set[str]] = {}
+    for position in range(max(map(len, probes.values()), default=0)):
+        for port, port_probes in probes.items():
+            if position < len(port_probes):
+                wires[port].send(port_probes[position][1])
+        _collect_answers(wires, probes, answers, 1 / PROBES_PER_S)
+    _collect_answers(wires, probes, answers, LAST_ANSWER_TIMEOUT_S)
+    return answers
+
+
+def _collect_answers(
+    wires: Mapping[str, PortSocket],
+    probes: Mapping[str, Sequence[tuple[str, bytes]]],
+    answers: dict[tuple[str, str], set[str]],
+    seconds: float,
+) -> None:
+    probed = {(port, address) for port, port_probes in probes.items() for address, _frame in port_probes}
+    by_descriptor = {wire.fileno(): port for port, wire in wires.items()}
+    end = time.monotonic() + seconds
+    while (left := end - time.monotonic()) > 0:
+        for descriptor in select.select([*by_descriptor], [], [], left)[0]:
+            port = by_descriptor[descriptor]
+            for frame in wires[port].receive():
+                if isinstance(frame, AddressClaim) and (port, frame.address) in probed:
+                    answers.setdefault((port, frame.address), set()).add(frame.mac.hex(":"))
+
+
+def probe_until_answered(wire: PortSocket, probe: bytes, address: str, timeout_s: float) -> set[str]:
+    """Return the MACs that answer for an address, as soon as there is one."""
+    macs: set[str] = set()
+    end = time.monotonic() + timeout_s
+    while (left := end - time.monotonic()) > 0:
+        wire.send(probe)
+        wait_until = time.monotonic() + min(left, 0.2)
+        while (wait := wait_until - time.monotonic()) > 0:
+            if select.select([wire.fileno()], [], [], wait)[0]:
+                macs |= {
+                    frame.mac.hex(":")
+                    for frame in wire.receive()
+                    if isinstance(frame, AddressClaim) and frame.address == address
+                }
+        if macs:
+            break
+    return macs

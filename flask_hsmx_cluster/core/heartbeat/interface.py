@@ -1,0 +1,87 @@
+"""The heartbeat loop's interface for the rest of the agent."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Protocol
+
+from ..decision.model import Cause
+from ..health.ports import PortJson
+from ..health.snapshot import Snapshot
+from ..health.status import AlarmStatus, FailoverResult
+from .topology import Membership
+
+
+class HeartbeatService(Protocol):
+    """Any thread may call any method. It may block the caller, never the heartbeat."""
+
+    def snapshot(self) -> Snapshot:
+        """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, pair_proofs, data, counters."""
+
+    @property
+    def role(self) -> str:
+        """``standalone``, ``passive`` or ``active``. Unlike a snapshot, it does not wake the loop."""
+
+    def alarms(self) -> list[AlarmStatus]:
+        """Return the alarms of a snapshot without waking the loop."""
+
+    def apply(self, membership: Membership | None) -> None:
+        """Apply a membership; None releases everything and makes this gateway standalone.
+
+        :raises NetworkError: the kernel refused; apply the former membership again.
+        """
+
+    def fail_over(self, force: bool) -> FailoverResult:
+        """Hand the active role over to the other gateway.
+
+        :raises RequestRefused: not possible now; the message says why. So do the next three methods.
+        """
+
+    def take_over(self, operator: str) -> None:
+        """Force a takeover from a silent peer, on an operator's request."""
+
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
+        """Switch maintenance on or off. An active gateway hands over first."""
+
+    def prepare_restart(self, within_s: float) -> None:
+        """Extend the leases over a restart, and stop sending heartbeats. The process must exit next."""
+
+    def ports(self) -> list[PortJson]:
+        """Return this gateway's network ports as the verb ``ports`` does, own addresses only."""
+
+    def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
+        """Return the MACs (lower case, colons) that answer for an address on a port, this gateway's excluded.
+
+        :raises NetworkError: the port cannot be probed.
+        """
+
+    def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+        """Return the MACs that answer for addresses, by port and address; it asks for a few a second.
+
+        :param wanted: the addresses by port; a port that is not there is left out.
+        :raises NetworkError: a port cannot be probed.
+        """
+
+    def peer_macs(self) -> dict[str, str]:
+        """Return the MACs that the other gateway announced in authenticated heartbeats, by port name."""
+
+    def peer_revision(self) -> int | None:
+        """Return the settings revision that the other gateway's heartbeats name; None if none arrive."""
+
+    def listen_to_workers(self) -> None:
+        """Read the messages of a worker that has just been started."""
+
+    def report_health(self, cause: Cause, bad: bool) -> None:
+        """Report the result of a health check."""
+
+    def report_repair(self, ports: Collection[str]) -> None:
+        """Clear the faults that these ports had while this gateway was active: a probe has seen them end."""
+
+    def block_failback(self, why: str) -> None:
+        """Block the failback to the preferred gateway for a reason; "" unblocks it."""
+
+    def expect_settings(self) -> None:
+        """Note that the peer is about to apply new settings. Until then, its dead time is a whole lease."""
+
+    def restore_maintenance(self, left_s: float) -> None:
+        """Resume a maintenance that a restart interrupted; called before the first :meth:`apply`."""

@@ -1,0 +1,635 @@
+"""The heartbeat: one loop, paced by the boot clock, that owns the sockets, the addresses and the decision core.
+
+It runs as one APScheduler job without a trigger, because an interval job follows the wall clock. Nothing in it
+waits for a disk, a database or another thread; others hand it work through :meth:`HeartbeatLoop.call`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import secrets
+import threading
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import TypeVar
+
+from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
+from ..decision import events
+from ..decision.core import Core
+from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
+from ..health.alarms import AlarmRegistry
+from ..health.ports import PortJson
+from ..health.snapshot import Snapshot
+from ..health.status import AlarmStatus, FailoverResult
+from ..i18n.sentence import Sentence
+from ..linux.address_lease import AddressLease
+from ..linux.clock import boot_time_s
+from ..linux.netlink import MonitorSocket, RequestSocket
+from ..linux.packet_socket import FrameSender, PortSocket
+from ..linux.ports import Port, ignore_routers, prepare_port
+from ..linux.virtual_mac import is_virtual, virtual_mac
+from ..store.background_writer import StoreWriter
+from . import topology
+from .absence import AbsenceTracker
+from .announcements import Announcer, FrameCache, PortFrames
+from .data_freshness import FreshnessTracker
+from .devices import (
+    create_lease,
+    describe_port,
+    ensure_virtual_devices,
+    find_address_owners,
+    find_owners_of_addresses,
+    mac_of,
+    ports_now,
+    remove_virtual_devices,
+)
+from .reachability import Pinger, Reachability
+from .router_advertiser import create_advertiser
+from .runtime import NodeRuntime, WatchedPort, run_turn, udp_paths
+from .selector import Selector
+from .startup import TermMemory, reserve_initial_terms, start_conditions
+from .status import alarms, degraded_since, snapshot
+from .topology import Membership
+from .transport import EthernetPath
+from .watchdog import Watchdog
+from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerLink
+
+log = logging.getLogger(__name__)
+T = TypeVar("T")
+Client = DatabaseClient | ServicesClient | ArbiterClient
+#: The loop wakes at least this often, s.
+MAX_SLEEP_S = 0.5
+SLOW_TICK_INTERVAL_S = 1.0
+#: The slow tick may run this much earlier if the loop is awake anyway, s. Waking costs more than the tick.
+SLOW_TICK_TOLERANCE_S = 0.2
+#: Ports are polled this often while none can probe a reference address, s.
+REFERENCE_CHECK_INTERVAL_S = 10.0
+#: A wall-clock step larger than this is reported to the scheduler, s.
+CLOCK_STEP_S = 0.5
+_ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
+
+
+class HeartbeatLoop:
+    """Implements :class:`~flask_hsmx_cluster.core.heartbeat.interface.HeartbeatService`.
+
+    :param writer: writes to the node store in the background.
+    :param term_memory: keeps the present term across a restart.
+    :param clock_stepped: called on the loop's thread after a step of the wall clock; must not block.
+    :param link: the replicator; None if the database is not shared.
+    :param synchronous: commits wait for the peer.
+    """
+
+    def __init__(
+        self,
+        writer: StoreWriter,
+        term_memory: TermMemory,
+        udp_port: int,
+        clock_stepped: Callable[[], None] = lambda: None,
+        link: DatabaseLink | None = None,
+        synchronous: bool = True,
+        services: WorkerLink | None = None,
+        arbiter: ArbiterClient | None = None,
+    ) -> None:
+        self.writer = writer
+        self._term_memory = term_memory
+        self._database = DatabaseClient(link, synchronous)
+        self.services = ServicesClient(services, writer.record)
+        self._arbiter = arbiter or ArbiterClient(None)
+        clients: list[Client] = [self._database, self.services, self._arbiter]
+        self._readers = {client: partial(self._on_worker, client) for client in clients}
+        self._freshness = FreshnessTracker(writer)
+        self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
+        self._udp_port = udp_port
+        self._clock_stepped = clock_stepped
+        self._runtime: NodeRuntime | None = None
+        self._selector = Selector()
+        self._stopping = False
+        self._applying = threading.Lock()
+        self._book = FrameCache()
+        self._reachability = Reachability(Pinger())
+        self._handover: Future[events.HandoverEnded] | None = None
+        self._maintenance_until: float | None = None
+        self._alarms = AlarmRegistry(writer.record)
+        self._terms = (1, 0)
+        self._peer_macs: dict[str, str] = {}
+        self._start_adopts: Term | None = None
+        self._reapply_failed = ""
+        self._reference_check_at = 0.0
+        #: Called on a thread of its own when this gateway has been replaced in the cluster.
+        self.withdraw: Callable[[], None] = lambda: None
+        self._withdrawal: threading.Thread | None = None
+        #: While the loop sleeps: the role, and the wake-up time until which other threads may rely on it.
+        self._asleep: tuple[Role | None, float] = (None, 0.0)
+
+    # For other threads ----------------------------------------------------------------------------------
+
+    def call(self, work: Callable[[], T], timeout_s: float = 5.0) -> T:
+        """Run ``work`` on the loop's thread and return its result."""
+        return self._selector.call(work, timeout_s)
+
+    def snapshot(self) -> Snapshot:
+        return self.call(
+            lambda: snapshot(
+                self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
+            )
+        )
+
+    @property
+    def role(self) -> str:
+        role, until = self._asleep
+        return _ROLE_NAMES[role if boot_time_s() < until else self.call(self._role)]
+
+    def alarms(self) -> list[AlarmStatus]:
+        return self._alarms.as_dicts(boot_time_s())
+
+    def ports(self) -> list[PortJson]:
+        shared = self.call(self._shared_addresses)
+        return [describe_port(port, shared) for port in ports_now() if not is_virtual(port)]
+
+    def peer_macs(self) -> dict[str, str]:
+        return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
+
+    def peer_revision(self) -> int | None:
+        if (runtime := self._runtime) is None:  # read on the caller's thread: waking the loop costs more
+            return None
+        peer = runtime.core.peer
+        heard_at = runtime.core.peer_at
+        timing = runtime.core.plan.timing
+        heard = heard_at is not None and boot_time_s() - heard_at <= timing.path_down_s
+        return peer.revision if peer and heard else None
+
+    def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
+        return find_address_owners(self._book, port, address, timeout_s)
+
+    def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+        return find_owners_of_addresses(self._book, wanted)
+
+    def apply(self, membership: Membership | None) -> None:
+        """Apply a membership. Addresses that stay shared are kept without a gap, and the others are released.
+
+        :raises NetworkError: a port is missing or the kernel refused; nothing of the new settings is in force.
+        """
+        with self._applying:
+            if membership is not None:
+                self._apply(membership)
+            else:
+                self.call(self._leave)
+                remove_virtual_devices(keep=set())
+
+    def _apply(self, membership: Membership) -> None:
+        ports = {port.name: port for port in ports_now()}
+        virtual = {vip.port for vip in membership.settings.virtual_ips}
+        missing = sorted(virtual - ports.keys())  # networks and aliases of a port that is missing can wait for it
+        if missing:
+            raise NetworkError(
+                Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
+                Sentence("Choose an existing interface, or connect the missing one."),
+            )
+        for name in topology.shared_by_port(membership.settings):
+            if name in ports:
+                prepare_port(name)
+        for name in topology.advertisements_by_port(membership.settings).keys() & ports.keys():
+            ignore_routers(name)
+        is_first = self.call(lambda: self._runtime is None)
+        if is_first:
+            self._terms = reserve_initial_terms(self.writer)
+        self._peer_macs = self.writer.store.peer_macs()
+        devices = ensure_virtual_devices(membership, ports)
+        lease = create_lease(membership, self._requests, ports, devices)
+        if is_first and not membership.claim:
+            self.call(lambda: self._install(membership, ports, devices, lease))  # frames may come a little later
+            frames = self._book.build(membership, ports)
+        else:
+            frames = self._book.build(membership, ports)
+            self.call(lambda: self._install(membership, ports, devices, lease))
+        self.call(lambda: self._set_frames(membership, frames))
+        remove_virtual_devices(keep={device.name for device in devices.values()})
+
+    def fail_over(self, force: bool) -> FailoverResult:
+        return self._hand_over(HandoverReason.REQUEST, force)
+
+    def take_over(self, operator: str) -> None:
+        self._request_role_change(events.TakeOverRequested(operator))
+
+    def report_health(self, cause: Cause, bad: bool) -> None:
+        if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
+            self.call(lambda: self._runtime.dispatch(events.HealthReport(cause, bad)) if self._runtime else None)
+
+    def report_repair(self, ports: Collection[str]) -> None:
+        self.call(lambda: self._reachability.forget_faults(ports))
+
+    def block_failback(self, why: str) -> None:
+        self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
+
+    def expect_settings(self) -> None:
+        self.call(lambda: self._runtime.dispatch(events.SettingsExpected()) if self._runtime else None)
+
+    def restore_maintenance(self, left_s: float) -> None:
+        self._maintenance_until = boot_time_s() + left_s
+
+    def listen_to_workers(self) -> None:
+        self.call(self._listen_to_workers)
+
+    def stop(self) -> None:
+        """Hand over if this gateway is active, send a shutdown notice, and end the loop."""
+        try:
+            if self.call(lambda: self._runtime is not None and self._runtime.core.role is Role.ACTIVE):
+                self._hand_over(HandoverReason.STOP)
+        except (ClusterError, TimeoutError) as error:
+            log.info("Stopping without a failover: %s", error)
+        try:
+            self.call(self._send_shutdown_notice)
+        finally:
+            self.end()
+
+    def end(self) -> None:
+        """End the loop without releasing the addresses."""
+        self._stopping = True
+        self._selector.wake()
+
+    # The loop -------------------------------------------------------------------------------------------
+
+    def run(self) -> None:
+        """Run until :meth:`stop`. One thread only."""
+        self._requests = RequestSocket()
+        self._monitor = MonitorSocket()
+        self._selector.register(self._monitor.fileno(), self._on_netlink)
+        watchdog = Watchdog()
+        slow_at = boot_time_s()
+        wall_offset = time.time() - boot_time_s()
+        while not self._stopping:
+            runtime = self._runtime
+            due = min(runtime.deadline(), slow_at) if runtime else slow_at
+            self._asleep = (runtime.core.role if runtime else None, due)
+            before = boot_time_s()
+            ready = self._selector.wait(max(0.0, min(due - before, MAX_SLEEP_S)))
+            self._asleep = (None, 0.0)
+            now = boot_time_s()
+            run_turn(self._runtime, due, now, ready)
+            self._selector.run_calls()
+            if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
+                slow_at = now + SLOW_TICK_INTERVAL_S
+                watchdog.ping()
+                offset = time.time() - boot_time_s()
+                if abs(offset - wall_offset) > CLOCK_STEP_S:
+                    self.writer.record(
+                        "clock_step",
+                        "info",
+                        Sentence(
+                            "The system clock was changed by %(seconds)s s", seconds=f"{offset - wall_offset:+.1f}"
+                        ),
+                    )
+                    self._clock_stepped()
+                wall_offset = offset
+                self._slow_tick(now)
+        self._selector.close()
+        if self._runtime:
+            self._runtime.close()
+        self._reachability.close()
+        self._monitor.close()
+        self._requests.close()
+
+    def _slow_tick(self, now: float) -> None:
+        runtime = self._runtime
+        if runtime is None:
+            return
+        runtime.slow_tick(now)
+        if now >= runtime.reconciler.due_at:
+            runtime.reconcile()
+        with contextlib.suppress(NetworkError):  # retried in a second
+            self._reachability.tick(runtime)
+        self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
+        self._absence.tick(runtime.core, now)
+        self._register_runtime(runtime)
+        if self._maintenance_until is not None and now >= self._maintenance_until:
+            self._maintenance_until = None
+            runtime.dispatch(events.MaintenanceSet(False))
+        if runtime.stale:
+            runtime.stale = False
+            threading.Thread(target=self._reapply, args=(runtime.membership,), name="reapply", daemon=True).start()
+        elif runtime.references_unprobed and now >= self._reference_check_at:
+            self._reference_check_at = now + REFERENCE_CHECK_INTERVAL_S
+            threading.Thread(target=self._check_reference_ports, args=(runtime.membership,), daemon=True).start()
+        absent = self._absence.alarms(runtime.core)
+        self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms, *absent), now)
+
+    def _on_netlink(self) -> None:
+        messages = self._monitor.receive()
+        if self._runtime:
+            self._runtime.handle_netlink(messages)
+            if self._monitor.overrun:
+                self._monitor.overrun = False
+                self._runtime.stale = True
+                self._runtime.reconcile()
+
+    def _listen_to_workers(self) -> None:
+        for client, reader in self._readers.items():
+            if (descriptor := client.fileno()) is not None:
+                self._selector.reregister(descriptor, reader)
+
+    def _on_worker(self, client: Client) -> None:
+        if (
+            worker_events := client.receive()
+        ) is None:  # the worker has ended, and its closed descriptor has left the poll
+            self._selector.forget(self._readers[client])
+            return
+        for event in worker_events:
+            if self._runtime:
+                self._runtime.dispatch(event)
+
+    # On the loop's thread -------------------------------------------------------------------------------
+
+    def _install(
+        self, membership: Membership, ports: dict[str, Port], devices: dict[str, Port], lease: AddressLease
+    ) -> None:
+        old = self._runtime
+        kernel_links = self._requests.carriers()  # ``ports`` may be a second old, and changes since then were missed
+        core_plan = topology.core_plan(
+            membership,
+            self._udp_port,
+            self._peer_macs,
+            data=self._database.shared,
+            synchronous=self._database.synchronous,
+            services=self.services.follow,
+            checks=self.services.checks,
+            arbiter=self._arbiter.use,
+        )
+        by_port = topology.shared_by_port(membership.settings)
+        watched = {
+            name: _open_watched_port(
+                ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
+            )
+            for name, shared in topology.watched_addresses(membership.settings).items()
+            if name in ports
+        }
+        udp, former = udp_paths(topology.udp_paths(membership, self._udp_port), old)
+        ethernet: dict[str, EthernetPath] = {}
+        for planned in (path for path in topology.ethernet_paths(membership) if path.port in watched):
+            ethernet[planned.port] = EthernetPath(planned.name, planned.tag, planned.port)
+            ethernet[planned.port].wire = watched[planned.port].wire
+        reference_ports = {
+            name: _open_watched_port(ports[name], [], [], "")
+            for name in topology.reference_addresses(membership.settings, ports)
+            if name not in watched
+        }
+        names = {*by_port, *reference_ports, *(path.ends.device for path in udp.values())}
+        codec = topology.create_codec(
+            membership, secrets.token_bytes(8)
+        )  # counters restart at 0, so the id must be new
+        advertiser = create_advertiser(membership.settings, ports, devices)
+        if old is not None:
+            advertiser.continue_from(old.advertiser, boot_time_s())
+            same_peer = old.core.plan.peer == core_plan.peer and old.codec.keys == codec.keys
+            codec = old.codec if same_peer else codec
+            core = old.core
+            self._close_sockets(old)
+            core.replan(core_plan, boot_time_s())
+        else:
+            core = Core(core_plan, self._start_conditions(membership, lease), boot_time_s())
+        runtime = self._runtime = NodeRuntime(
+            membership=membership,
+            core=core,
+            codec=codec,
+            requests=self._requests,
+            writer=self.writer,
+            term_memory=self._term_memory,
+            lease=lease,
+            udp=udp,
+            ethernet=ethernet,
+            watched=watched,
+            link_index={name: ports[name].index if name in ports else 0 for name in names},
+            references=frozenset(str(address) for address in membership.settings.advanced.references),
+            on_handover_ended=self._on_handover_ended,
+            database=self._database,
+            services=self.services,
+            announcer=Announcer(FrameSender()),
+            watch_added_addresses=self._monitor.watch_added_addresses,
+            missing=tuple(sorted(by_port.keys() - ports.keys())),
+            former=former,
+            reference_ports=reference_ports,
+            advertiser=advertiser,
+            arbiter=self._arbiter,
+            eviction=topology.create_eviction_notice(membership),
+            on_evicted=self._on_evicted,
+        )
+        self._monitor.watch_added_addresses(core.role is not Role.ACTIVE)
+        for name, index in runtime.link_index.items():
+            link = kernel_links.get(name)
+            runtime.dispatch(events.Carrier(name, link is not None and link.carrier))
+            runtime.stale |= (link.device if link else 0) != index
+            if link is not None:
+                runtime.record_link(name, link)
+        if old is not None:
+            self._migrate_addresses(old, runtime)
+        elif core.role is Role.PASSIVE and self._start_adopts is None:
+            runtime.start_clean()
+        runtime.slow_tick(boot_time_s())
+        self._register_runtime(runtime)
+
+    def _migrate_addresses(self, old: NodeRuntime, new: NodeRuntime) -> None:
+        """Release removed addresses, renew the remaining ones and add new ones, without a gap."""
+        kept = set(new.lease.addresses)
+        routes = set(new.lease.routes)
+        gone = [address for address in old.lease.addresses if address not in kept]
+        gone_routes = [route for route in old.lease.routes if route not in routes]
+        if gone or gone_routes:
+            AddressLease(self._requests, gone, 2, gone_routes).release()
+        if new.holds_addresses():
+            new.remember_term(new.core.term)  # the settings may have reset its ``asked`` flag
+            new.perform([events.Renew(), events.Announce()])
+            new.reconcile()  # the kernel lists new addresses last
+
+    def _start_conditions(self, membership: Membership, lease: AddressLease) -> Start:
+        start = start_conditions(
+            membership.node_id,
+            self._terms,
+            self._term_memory.recall(membership.node_id, membership.settings.cluster_id),
+            self._remaining_lease_s(lease),
+            float(membership.settings.advanced.boot_hold_s),
+            self._freshness.load(),
+            boot_time_s(),
+            membership.claim,
+            self._maintenance_until is not None,
+        )
+        self._start_adopts = start.adopt
+        self._absence.begin(start, boot_time_s())
+        return start
+
+    def _remaining_lease_s(self, lease: AddressLease) -> float:
+        """Return the remaining lease of virtual IPs and networks, s; 0 if there are none, or one has no lease.
+
+        Missing addresses are ignored: the kernel may have rejected them, and they are retried anyway.
+        """
+        lifetimes = {(address.device, address.address): address.valid_s for address in self._requests.addresses()}
+        main_keys = [
+            address.key for address in lease.addresses if not address.alias
+        ]  # the others are renewed less often
+        return float(min((lifetimes[key] or 0 for key in main_keys if key in lifetimes), default=0))
+
+    def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
+        if self._runtime is not None and self._runtime.membership is membership:
+            self._runtime.set_frames(frames)
+
+    def _leave(self) -> None:
+        if self._runtime is None:
+            with contextlib.suppress(OSError):  # a leftover is harmless: it names its cluster
+                self._term_memory.forget()
+            return
+        self._runtime.withdraw_router_if_alone()
+        self._runtime.perform([events.Release()])
+        self._close_sockets(self._runtime)
+        self._runtime = None
+        self._alarms.clear()
+        self._reachability.close()
+        self._reachability = Reachability(Pinger())
+
+    def _send_shutdown_notice(self) -> None:
+        if self._runtime:
+            self._runtime.perform([events.Send(MessageType.BYE)])
+            self._runtime.withdraw_router_if_alone()
+
+    def _close_sockets(self, runtime: NodeRuntime) -> None:
+        self._selector.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
+        runtime.close()
+
+    def _register_runtime(self, runtime: NodeRuntime) -> None:
+        for path in (*runtime.udp.values(), *runtime.former.values()):
+            self._selector.register_once(path.fileno(), partial(runtime.receive_udp, path))
+        for port in runtime.watched.values():
+            self._selector.register_once(port.wire.fileno(), partial(runtime.receive_frames, port))
+        self._selector.register_once(runtime.advertiser.fileno(), lambda: runtime.advertiser.receive(boot_time_s()))
+
+    def _on_handover_ended(self, result: events.HandoverEnded) -> None:
+        if self._handover and not self._handover.done():
+            self._handover.set_result(result)
+
+    def _on_evicted(self) -> None:
+        if self._withdrawal is None or not self._withdrawal.is_alive():
+            self._withdrawal = threading.Thread(target=self.withdraw, name="step aside", daemon=True)
+            self._withdrawal.start()
+
+    def _role(self) -> Role | None:
+        return self._runtime.core.role if self._runtime else None
+
+    def _shared_addresses(self) -> frozenset[str]:
+        if self._runtime is None:
+            return frozenset()
+        return frozenset(str(address.interface.ip) for address in self._runtime.lease.addresses)
+
+    def _maintenance_left(self) -> int | None:
+        if self._maintenance_until is None:
+            return None
+        return max(0, int(self._maintenance_until - boot_time_s()))
+
+    # Helpers of the verbs -------------------------------------------------------------------------------
+
+    def prepare_restart(self, within_s: float) -> None:
+        if self.call(lambda: self._runtime is not None):
+            self._request_role_change(events.RestartRequested(within_s))
+
+    def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
+        result = self._request_role_change(events.FailoverRequested(motive, force))
+        return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
+
+    def _request_role_change(self, event: events.Event) -> events.HandoverEnded:
+        """Send the core a request for a role change, and wait for the result.
+
+        :raises RequestRefused: it was not possible.
+        """
+
+        def begin() -> Future[events.HandoverEnded] | None:
+            if self._runtime is None:
+                return None
+            if self._runtime.core.active.handover is not None:
+                raise RequestRefused(
+                    Sentence("A failover is already in progress"), Sentence("Wait a second, then check the status.")
+                )
+            future = self._handover = Future()
+            self._runtime.dispatch(event)
+            return future
+
+        future = self.call(begin)
+        if future is None:
+            raise RequestRefused(
+                Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
+            )
+        result = future.result(5.0)
+        if not result.ok and result.took_s and self.role != "active":  # it failed after it had begun
+            raise RequestRefused(
+                result.text,
+                Sentence("This gateway has released the virtual IPs. Check in the status which gateway is active now."),
+            )
+        if not result.ok:
+            raise RequestRefused(
+                result.text, Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+            )
+        return result
+
+    def _peer_name(self) -> str:
+        return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
+
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
+        def read_state() -> tuple[bool, bool]:
+            if self._runtime is None:
+                raise RequestRefused(
+                    Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
+                )
+            peer = self._runtime.core.peer
+            return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
+
+        active, peer_maintained = self.call(read_state)
+        if on and peer_maintained:
+            raise RequestRefused(
+                Sentence("The other gateway is in maintenance."), Sentence("End its maintenance first.")
+            )
+        if on and active:
+            self._hand_over(HandoverReason.MAINTENANCE, force)
+
+        def switch() -> None:
+            self._maintenance_until = boot_time_s() + duration_s if on else None
+            if self._runtime:
+                self._runtime.dispatch(events.MaintenanceSet(on))
+
+        self.call(switch)
+
+    def _reapply(self, membership: Membership) -> None:
+        """Apply the membership again, unless it was replaced or left meanwhile."""
+        text = ""
+        with self._applying:
+            if self._runtime is None or self._runtime.membership is not membership:
+                return
+            try:
+                self._apply(membership)
+            except ClusterError as error:
+                text = Sentence("The settings could not be applied after a network change: %(why)s", why=error.message)
+            except (OSError, TimeoutError) as error:
+                text = Sentence(
+                    "The settings could not be applied after a network change: %(why)s", why=cause_of(error)
+                )
+        if text:
+            self.call(self._mark_stale)
+            if text != self._reapply_failed:
+                self.writer.record("apply_failed", "critical", text)
+        self._reapply_failed = text
+
+    def _check_reference_ports(self, membership: Membership) -> None:
+        """Check whether a port has got an address in a reference's network, for example by DHCP."""
+        with contextlib.suppress(NetworkError, TimeoutError):  # retried later
+            if topology.reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
+                self.call(self._mark_stale)
+
+    def _mark_stale(self) -> None:
+        if self._runtime:
+            self._runtime.stale = True
+
+
+def _open_watched_port(
+    port: Port, watched: list[topology.PlannedAddress], shared: list[topology.PlannedAddress], virtual: str
+) -> WatchedPort:
+    wire = PortSocket(port.name, port.index, mac_of(port))
+    probed, all_shared = (frozenset(str(planned.address.ip) for planned in group) for group in (watched, shared))
+    packed = bytes.fromhex(virtual.replace(":", ""))
+    return WatchedPort(port.name, port.index, mac_of(port), wire, probed, all_shared, packed)

@@ -1,0 +1,95 @@
+"""What the heartbeats prove about the pair. Both gateways know it without asking each other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ..decision import tables
+from ..decision.core import Core
+from ..decision.model import Heartbeat, Phase, Role
+from ..health.proofs import Proof
+from ..i18n.sentence import Sentence, joined
+
+#: The key of the proof that there is another gateway. Without it, nobody can force a failover.
+PEER = "peer"
+#: The key of the proof that the roles allow a failover.
+ROLES = "roles"
+#: The key of the proof that the passive gateway reports no fault.
+HEALTH = "health"
+#: Heartbeats over a guest network may pause this long beyond their timeout, s.
+GUEST_LINK_GRACE_S = 2.0
+
+
+def no_peer(why: str, now: float) -> Proof:
+    """Return the failed proof that there is another gateway."""
+    return Proof(PEER, Sentence("Heartbeats"), False, why, now)
+
+
+def pair_proofs(core: Core, now: float) -> Iterator[Proof]:
+    """Yield the proofs. Each is as old as the last heartbeat."""
+    name = core.plan.peer_name
+    if not core.plan.peer:
+        yield no_peer(Sentence("There is no other gateway in the cluster yet."), now)
+        return
+    beat = core.peer
+    heard_at = core.peer_at
+    if beat is None or heard_at is None or now - heard_at > core.plan.timing.path_down_s:
+        yield no_peer(Sentence("%(peer)s is unreachable.", peer=name), now)
+        return
+    yield Proof(PEER, Sentence("Heartbeats"), True, Sentence("%(peer)s is heard.", peer=name), heard_at)
+
+    obstacles = list(_role_obstacles(core, beat))
+    text = joined(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
+    yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
+
+    yield _health_proof(core, beat, heard_at)
+    if not beat.causes and not core.health.causes:  # a known fault explains the silence
+        yield from _lost_guest_links(core, now)
+    if core.plan.data and core.plan.synchronous:
+        yield _confirmed_writes_proof(core, heard_at)
+
+
+def _role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
+    if beat.maintenance or core.maintenance:
+        yield Sentence("One gateway is in maintenance.")
+    if beat.listening or core.phase is Phase.LISTENING:
+        yield Sentence("One gateway is still in its start-up delay.")
+    if core.is_clone_alive():
+        yield Sentence("Another machine uses this gateway's identity.")
+    if core.role is beat.role:
+        yield Sentence("The roles are not settled.")
+
+
+def _health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
+    active = core.role is Role.ACTIVE
+    causes = beat.causes if active else frozenset(core.health.causes)
+    faults = tables.in_words(causes, core.plan)
+    if not causes:
+        text = Sentence("The passive gateway reports no fault.")
+    elif active:
+        text = Sentence("%(peer)s is not healthy: %(faults)s.", peer=core.plan.peer_name, faults=faults)
+    else:
+        text = Sentence("This gateway is not healthy: %(faults)s.", faults=faults)
+    return Proof(HEALTH, Sentence("Health"), not causes, text, heard_at)
+
+
+def _lost_guest_links(core: Core, now: float) -> Iterator[Proof]:
+    """Yield an outdated proof for each guest network on which the gateways no longer hear each other.
+
+    Either gateway may be in the wrong VLAN. A switch that has always isolated them is no sign of that.
+    """
+    max_age_s = core.plan.timing.path_down_s + GUEST_LINK_GRACE_S
+    for port in core.plan.ports:
+        heard = [path.heard_at for path in core.paths.values() if path.path.port == port and path.heard_at is not None]
+        if heard and now - max(heard) > max_age_s:
+            subject = Sentence("Heartbeats over %(port)s", port=port)
+            yield Proof(f"guest_link_{port}", subject, observed_at=max(heard), max_age_s=max_age_s)
+
+
+def _confirmed_writes_proof(core: Core, heard_at: float) -> Proof:
+    confirmed = core.data.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
+    if confirmed:
+        text = Sentence("The active gateway reports that both gateways confirm each write.")
+    else:
+        text = Sentence("Writes are not confirmed by both gateways at present.")
+    return Proof("confirmed_writes", Sentence("Confirmed writes"), confirmed, text, heard_at)

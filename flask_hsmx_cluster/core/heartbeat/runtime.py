@@ -1,0 +1,638 @@
+"""Connects the decision core to sockets, addresses and workers, on the heartbeat loop's thread."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+from ...errors import NetworkError, cause_of
+from ..decision import events
+from ..decision.core import Core
+from ..decision.model import REFUSED, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Role, Term
+from ..i18n.sentence import Sentence
+from ..linux.address_lease import AddressLease
+from ..linux.clock import boot_time_s
+from ..linux.netlink import (
+    RTM_DELADDR,
+    RTM_DELLINK,
+    RTM_NEWADDR,
+    RTM_NEWLINK,
+    KernelLink,
+    RequestSocket,
+    kernel_address,
+    kernel_link,
+)
+from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
+from ..store.background_writer import StoreWriter
+from .announcements import Announcer, PortFrames
+from .datagram import Clone, Codec, DropReason, EvictionNotice, Received
+from .reconciler import Reconciler
+from .router_advertiser import Advertiser
+from .startup import ActiveTerm, TermMemory
+from .topology import Membership, UdpPlan
+from .transport import EthernetPath, UdpEnds, UdpPath
+from .worker_clients import (
+    ACTIVE,
+    BEFORE_ACTIVE,
+    BEFORE_PASSIVE,
+    PASSIVE,
+    ArbiterClient,
+    DatabaseClient,
+    ServicesClient,
+)
+
+#: An unproven incarnation is answered at most this often on a path, s.
+PROOF_INTERVAL_S = 0.01
+#: A clone is answered at most this often on a path, s: a replay must not make us flood the network.
+CLONE_ANSWER_INTERVAL_S = 0.2
+#: A clone is recorded at most this often, s.
+CLONE_LOG_INTERVAL_S = 60.0
+#: A reference address counts as reached if it was heard within this time, s.
+REFERENCE_TIMEOUT_S = 12.0
+#: Reads per second that drain the queue of an unwatched port.
+READS_PER_TICK = 8
+#: Maximum unicast announcements per port at a time: ARP inspection counts them too.
+MAX_UNICAST = 6
+#: Conflicts of addresses are reported to the core at most this often per port and MAC, s.
+ADDRESS_REPORT_INTERVAL_S = 0.004
+
+
+@dataclass(slots=True)
+class WatchedPort:
+    """A port on which the peer's addresses are probed: its packet socket and the frames of its addresses.
+
+    :param addresses: the probed addresses, whose answers are evidence.
+    :param shared: all shared addresses; any other user of one is a conflict.
+    :param virtual_mac: alike on both gateways. The peer may use it before, or after, this one's settings do.
+    :param replies: with ``mute``, what the :mod:`.reachability` has found here.
+    """
+
+    name: str
+    index: int
+    mac: bytes
+    wire: PortSocket
+    addresses: frozenset[str]
+    shared: frozenset[str] = frozenset()
+    virtual_mac: bytes = b""
+    frames: PortFrames = field(default_factory=PortFrames)
+    replies: bool = False
+    mute: bool = False
+
+
+def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
+    """Return the UDP paths by name, and those on their former ends where these are being changed.
+
+    The former ends come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
+    """
+    paths = {}
+    former = {}
+    for plan in plans:
+        paths[plan.name] = UdpPath(plan.name, plan.tag, plan.ends)
+        before = plan.former or (old.former_ends(plan.name, plan.ends) if old else None)
+        if before is not None:
+            former[plan.name] = UdpPath(plan.name, plan.tag, before)
+    return paths, former
+
+
+@dataclass(kw_only=True)
+class NodeRuntime:
+    """The loop's resources for one cluster membership.
+
+    :param watched: the ports of the core's plan that this machine has, by name.
+    :param link_index: index of every port under a path or an address, by name.
+    :param watch_added_addresses: switches the kernel's notifications of added addresses on or off.
+    :param missing: ports with networks or aliases that this machine does not have.
+    :param reference_ports: unwatched ports on which only reference addresses are probed.
+    :param on_evicted: called, possibly repeatedly, when this gateway has been evicted.
+    :param former: paths on the old addresses of changed links; used until the peer is heard on the new ones.
+    """
+
+    membership: Membership
+    core: Core
+
+    # Heartbeat paths
+    codec: Codec
+    udp: dict[str, UdpPath]
+    ethernet: dict[str, EthernetPath]
+    former: Mapping[str, UdpPath] = field(default_factory=dict)
+    eviction: EvictionNotice = field(default_factory=lambda: EvictionNotice(b"", {}, {}))
+
+    # Ports and addresses
+    requests: RequestSocket
+    lease: AddressLease
+    watched: dict[str, WatchedPort]
+    link_index: dict[str, int]
+    references: frozenset[str]
+    missing: tuple[str, ...] = ()
+    reference_ports: Mapping[str, WatchedPort] = field(default_factory=dict)
+    announcer: Announcer
+    advertiser: Advertiser = field(default_factory=lambda: Advertiser({}, None))
+
+    # Storage and workers
+    writer: StoreWriter
+    term_memory: TermMemory
+    database: DatabaseClient
+    services: ServicesClient
+    arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
+
+    # Callbacks of the loop
+    watch_added_addresses: Callable[[bool], None]
+    on_handover_ended: Callable[[events.HandoverEnded], None]
+    on_evicted: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
+        self.frames: Mapping[str, PortFrames] = {}
+        self.announce_waits = False  #: an announcement waits for frames that are still being built
+        self.stale = False  #: a port has changed, so the membership must be applied again
+        self._proof_sent: dict[str, float] = {}
+        self._clone_logged_at = self.clone_at = float("-inf")
+        self._clone_answered: dict[str, float] = {}
+        self.reconciler = Reconciler(self.requests, self.lease, self.writer)
+        #: The kind of device that a port is part of, by port.
+        self.enslaved: dict[str, str] = {}
+        self.with_carrier: set[str] = set()
+        self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
+        self._renewal_error = ""
+        self._reference_at = boot_time_s()  # not probed yet, which is not a fault
+        self.references_unprobed = False
+        self._seen: dict[tuple[str, bytes], float] = {}
+        self._kept_macs: dict[str, str] = {}
+        self._reported_reserved = 0
+        self._claimed_at = 0.0
+        self.renewal_slowest_s = 0.0
+
+    def former_ends(self, name: str, ends: UdpEnds) -> UdpEnds | None:
+        """Return the addresses on which the peer is still heard over a path, if they differ from ``ends``."""
+        path = self.udp.get(name)
+        former = self.former.get(name)
+        if former is not None and not former.quiet:
+            path = former
+        return path.ends if path is not None and path.ends != ends else None
+
+    def holds_addresses(self) -> bool:
+        """Return whether this gateway is active and has claimed its addresses."""
+        return self.core.role is Role.ACTIVE and self.core.renewed_at is not None
+
+    # Input ----------------------------------------------------------------------------------------------
+
+    def receive_udp(self, path: UdpPath) -> None:
+        for data in path.receive():
+            if not self._accept_datagram(path.name, path.tag, data):
+                self._check_eviction(path.name, data, path.send)
+            elif path.name in self.former:
+                self.former[path.name].quiet = path is self.udp[path.name]
+
+    def receive_frames(self, port: WatchedPort) -> None:
+        """Turn the frames received on a watched port into events."""
+        now = boot_time_s()
+        peer_mac = self.core.peer_mac(port.name)
+        peers = (peer_mac, port.virtual_mac or peer_mac)
+        for frame in port.wire.receive():
+            if isinstance(frame, HeartbeatFrame):
+                path = self.ethernet.get(port.name)
+                if path is not None and self._accept_datagram(path.name, path.tag, frame.payload):
+                    # Use the signed MAC: the frame's source address can be forged.
+                    mac = self.core.peer_mac(port.name)
+                    path.peer_mac = mac if any(mac) else None
+                else:
+                    self._check_eviction(
+                        port.name, frame.payload, lambda answer: port.wire.send_heartbeat(answer, None)
+                    )
+                continue
+            if isinstance(frame, AddressClaim):
+                if frame.address in self.references:
+                    self._reference_at = now
+                probed = frame.address in port.addresses
+                if probed or (frame.address in port.shared and frame.mac not in peers):
+                    last = self._seen.get((port.name, frame.mac), float("-inf"))
+                    if now - last >= ADDRESS_REPORT_INTERVAL_S:
+                        if len(self._seen) > 256:
+                            self._seen.clear()
+                        self._seen[port.name, frame.mac] = now
+                        # Our own frames are not received, so the virtual MAC is the peer.
+                        mac = peer_mac or frame.mac if frame.mac in peers else frame.mac
+                        self.dispatch(events.AddressSeen(port.name, mac, frame.address))
+                    continue
+            if frame.mac not in peers and frame.mac[0] & 1 == 0:  # a multicast MAC is not a host
+                self.dispatch(events.OtherHostSeen(port.name, frame.mac))
+
+    def _accept_datagram(self, name: str, tag: int, data: bytes) -> bool:
+        now = boot_time_s()
+        result = self.codec.decode(data, tag, now)
+        if isinstance(result, Received):
+            self.dispatch(events.Heard(name, result.beat, result.rtt_s, result.stale, result.echo_at))
+            return True
+        if result is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_INTERVAL_S:
+            self._proof_sent[name] = now
+            self._send(MessageType.BEAT, only=(name,))
+        elif isinstance(result, Clone):
+            self._challenge_clone(name, result, now)
+        return False
+
+    def _check_eviction(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
+        """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
+        if self.eviction.is_notice_for_us(data, self.codec.incarnation):
+            self.on_evicted()
+        elif answer := self.eviction.answer(data, path, boot_time_s()):
+            send(answer)
+
+    def _challenge_clone(self, name: str, clone: Clone, now: float) -> None:
+        """Challenge a sender with our own identity: it is a clone, or a replay of an earlier run."""
+        path = next((path for path in self.ethernet.values() if path.name == name), None)
+        if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_INTERVAL_S:
+            self._clone_answered[name] = now
+            beat = self._build_heartbeat(MessageType.ANSWER, HandoverReason.REQUEST)
+            path.send_to_group(self.codec.encode(beat, path.tag, now, response=clone.challenge))
+        if clone.proven and path is not None:
+            self.dispatch(events.CloneHeard(name))
+        self.clone_at = now
+        if now - self._clone_logged_at > CLONE_LOG_INTERVAL_S:
+            self._clone_logged_at = now
+            self.writer.record(
+                "clone",
+                "critical",
+                Sentence("Another machine uses this gateway's identity"),
+                (
+                    Sentence("a signed heartbeat with this gateway's node ID arrived on %(name)s", name=name),
+                    Sentence(
+                        "if this disk was copied, run `flask cluster leave --force` on the copy and join it again"
+                    ),
+                ),
+            )
+
+    def handle_netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
+        """Handle carrier and address events, and repair unexpected changes."""
+        active = self.holds_addresses()
+        needs_repair = False
+        for kind, _sequence, body in messages:
+            if kind in (RTM_NEWLINK, RTM_DELLINK):
+                self._handle_link_message(kind, body)
+            elif kind in (RTM_NEWADDR, RTM_DELADDR):
+                self.reconciler.due_at = float("-inf")
+                if (active or kind == RTM_NEWADDR) and not needs_repair:
+                    address = kernel_address(body)
+                    needs_repair = address is not None and address.address in self.reconciler.shared
+        if needs_repair:  # once, however many there are
+            self.reconcile()
+
+    def _handle_link_message(self, kind: int, body: memoryview) -> None:
+        link = kernel_link(body)
+        if link is None:
+            return
+        for name, known in self.link_index.items():
+            if known == link.device:
+                self.dispatch(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))
+                if kind == RTM_DELLINK:
+                    self.with_carrier.discard(name)
+                    self.stale = True
+                else:
+                    self.record_link(name, link)
+                return
+        if kind == RTM_NEWLINK and link.name in self.link_index:
+            self.stale = True
+        elif kind == RTM_DELLINK:  # perhaps a virtual MAC's
+            self.stale |= any(device == link.device for device, _address in self.lease.keys)
+
+    def record_link(self, name: str, link: KernelLink) -> None:
+        """Record a port's carrier, master device and MAC."""
+        if link.carrier:
+            self.with_carrier.add(name)
+        else:
+            self.with_carrier.discard(name)
+        self.enslaved.pop(name, None)
+        if link.part_of:
+            self.enslaved[name] = link.part_of
+        # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
+        port = self.watched.get(name) or self.reference_ports.get(name)
+        if port is not None and len(link.mac) == 6 and link.mac != port.mac:  # a tunnel has none, or an IP address
+            port.mac = port.wire.mac = link.mac
+            self.stale = True
+
+    def start_clean(self) -> None:
+        """Discard the previous agent's term and addresses."""
+        self._forget_term()
+        self.reconcile()
+
+    def reconcile(self) -> None:
+        """Compare the shared addresses in the kernel with what the role requires, and repair the difference."""
+        core = self.core
+        now = boot_time_s()
+        if core.restart.over:
+            return  # this agent ends, and the addresses have their long lease
+        if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
+            return  # the kernel may have them from this agent's predecessor
+        if self.holds_addresses() and core.is_lease_expired(now + 0.05):
+            return  # lapsed, or about to: the core decides, never the reconciler
+        try:
+            if self.reconciler.run(self.holds_addresses(), now):
+                self._announce()
+        except NetworkError as error:  # the port has just gone, so the membership is applied again
+            self.stale = True
+            self.writer.record(
+                "mend_failed", "warning", Sentence("A shared address could not be restored: %(why)s", why=error.message)
+            )
+
+    # Output ---------------------------------------------------------------------------------------------
+
+    def deadline(self) -> float:
+        """Return the boot time at which the next turn is due, s."""
+        return min(self.core.deadline(), self.announcer.due, self.advertiser.due)
+
+    def turn(self) -> None:
+        if effects := self.core.wake(boot_time_s()):
+            self.perform(effects)
+        now = boot_time_s()
+        if now >= self.announcer.due:  # saves two calls in nearly every turn
+            self.announcer.step(now)
+        if now >= self.advertiser.due:
+            self.advertiser.step(now)
+
+    def withdraw_router_if_alone(self) -> None:
+        """Before shutdown, withdraw the IPv6 router if no peer can take over."""
+        core = self.core
+        if core.peer_at is None or boot_time_s() - core.peer_at > core.plan.timing.path_down_s:
+            self.advertiser.withdraw_router()
+
+    def dispatch(self, event: events.Event) -> None:
+        """Pass an event to the core and perform its effects."""
+        if effects := self.core.handle(event, boot_time_s()):
+            self.perform(effects)
+
+    def perform(self, effects: list[events.Effect]) -> None:
+        for effect in effects:
+            match effect:
+                case events.Send():
+                    self._send(effect.kind, effect.motive, effect.paths)
+                case events.ProbeAddresses():
+                    self._probe_addresses()
+                case events.Claim():
+                    self._claim(effect)
+                case events.Release():
+                    self._release()
+                case events.Renew():
+                    self._renew()
+                case events.Extend():
+                    self._extend(effect.lease_s)
+                case events.Announce():
+                    self._announce(effect.again)
+                case events.ReserveTerms():
+                    self._reserve(effect.upto)
+                case events.PromoteData():
+                    if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
+                        self.dispatch(
+                            events.DataPromoted(effect.term, False, Sentence("the replicator is not running"))
+                        )
+                case events.KeepData():
+                    if not self.database.extend_lease(effect.term, effect.lease_s):
+                        self.dispatch(events.DataKept(False))
+                case events.YieldData():
+                    if not self.database.stop_writes(effect.bulk):
+                        self.dispatch(events.DataYielded(False, Sentence("the replicator is not running")))
+                case events.DemoteData():
+                    self.database.demote()
+                case events.SetSynchronous():
+                    if not self.database.set_synchronous(effect.on):
+                        self.dispatch(events.SynchronousSet(None))
+                case events.PrepareServices():
+                    if not self.services.set_stage(BEFORE_ACTIVE, self.core.why, effect.term):
+                        self.dispatch(events.ServicesReady(effect.term, False))
+                case events.RetireServices():
+                    if not self.services.set_stage(BEFORE_PASSIVE, effect.why, self.core.term):
+                        self.dispatch(events.ServicesReady(self.core.term, True))
+                case events.KeepServices():
+                    self.services.set_stage(ACTIVE, self.core.why, self.core.term, released=True)
+                case events.AskArbiter():
+                    cluster_id = self.membership.settings.cluster_id
+                    if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
+                        self.dispatch(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
+                case events.LeaveArbiter():
+                    self.arbiter.leave()
+                case events.Note():
+                    self.writer.record(effect.kind, effect.severity, effect.text, effect.evidence)
+                case events.HandoverEnded():
+                    self.on_handover_ended(effect)
+
+    def _send(
+        self, kind: MessageType, motive: HandoverReason = HandoverReason.REQUEST, only: tuple[str, ...] = ()
+    ) -> None:
+        beat = self._build_heartbeat(kind, motive)
+        now = boot_time_s()
+        paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
+        # All are signed first: they arrive together then, and wake the peer once.
+        datagrams = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
+        for path, datagram in datagrams:
+            path.send(datagram)
+
+    def _build_heartbeat(self, kind: MessageType, motive: HandoverReason) -> Heartbeat:
+        return self.core.beat(kind, motive, self.watched, self.forwards)
+
+    def _claim(self, effect: events.Claim) -> None:
+        self.watch_added_addresses(False)
+        self.remember_term(effect.term)
+        try:
+            self.lease.hold()
+        except NetworkError as error:
+            with contextlib.suppress(NetworkError):  # the lease expires anyway
+                self.lease.release()
+            self._forget_term()
+            self.watch_added_addresses(True)
+            self.dispatch(events.Refused(error.message))
+            return
+        self._announce()
+        announced_at = boot_time_s()
+        self.advertiser.start(announced_at)
+        self.services.set_stage(ACTIVE, self.core.why, effect.term, effect.released)
+        self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
+        self._record_outage(announced_at, effect.released)
+        if self.core.plan.peer and effect.term != self.core.start.adopt:
+            self.writer.do(lambda: self.writer.store.count_takeover())
+
+    def _record_outage(self, announced_at: float, released: bool) -> None:
+        """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""
+        core = self.core
+        before = self._claimed_at
+        self._claimed_at = announced_at
+        if core.peer is None or not core.peer_was_active or self.announce_waits:
+            return
+        # A passive peer's heartbeats do not show that it served. Its grant does: it follows the release at once.
+        heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
+        last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
+        if last_sign > before:
+            self.writer.record(
+                "announced",
+                "info",
+                Sentence(
+                    "The virtual IPs were announced %(ms)s ms after the last sign that %(peer)s was active",
+                    ms=f"{max(0.0, announced_at - last_sign) * 1000:.0f}",
+                    peer=core.plan.peer_name,
+                ),
+            )
+
+    def _release(self) -> None:
+        self.announcer.stop()
+        self.advertiser.stop()
+        self.watch_added_addresses(True)
+        try:
+            self.lease.release()
+        except NetworkError as error:
+            self.writer.record(
+                "release_failed",
+                "critical",
+                Sentence("The virtual IPs could not be released: %(why)s", why=error.message),
+                (Sentence("the kernel removes them when their lease expires"),),
+            )
+        self._forget_term()
+        self.services.set_stage(PASSIVE, self.core.why, self.core.term)
+
+    def remember_term(self, term: Term) -> None:
+        """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
+        try:
+            requested = self.core.preference.asked
+            self.term_memory.remember(
+                ActiveTerm(term.counter, term.node, self.membership.settings.cluster_id, requested)
+            )
+        except OSError as error:
+            self.writer.record(
+                "reign_not_remembered",
+                "warning",
+                Sentence("The current term could not be saved: %(why)s", why=cause_of(error)),
+                (Sentence("a restarted agent will release the virtual IPs first"),),
+            )
+
+    def _forget_term(self) -> None:
+        try:
+            self.term_memory.forget()
+        except OSError as error:
+            self.writer.record(
+                "reign_not_forgotten",
+                "warning",
+                Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)),
+            )
+
+    def _renew(self) -> None:
+        before = boot_time_s()
+        refused = set(self.lease.refused)
+        try:
+            self.lease.renew()
+        except NetworkError as error:
+            if error.message != self._renewal_error:  # it is tried again several times a second
+                self._renewal_error = error.message
+                self.writer.record(
+                    "renew_failed", "critical", Sentence("The lease could not be renewed: %(why)s", why=error.message)
+                )
+            self._report_refusals()
+            return
+        self._renewal_error = ""
+        after = boot_time_s()
+        if self.core.takeover.renews_write_lease():
+            self.database.renew(self.core.term, self.core.plan.timing.lease_s)
+        self.services.feed_watchdog(before)
+        self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
+        self.dispatch(events.Renewed(after))
+        self._report_refusals()
+        if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
+            self._announce()  # addresses that the kernel accepts again
+
+    def _report_refusals(self) -> None:
+        """Report an address that the kernel has refused twice. A single refusal may be transient."""
+        if self.lease.refused or self.core.health.causes:
+            again = any(refusal.times > 1 for refusal in self.lease.refused.values())
+            self.dispatch(events.HealthReport(REFUSED, again))
+
+    def _extend(self, lease_s: float) -> None:
+        """Extend the lease of all addresses over a restart of the agent."""
+        try:
+            self.lease.hold_for(int(lease_s))
+        except NetworkError as error:
+            self.writer.record(
+                "renew_failed", "critical", Sentence("The lease could not be extended: %(why)s", why=error.message)
+            )
+            return
+        self.dispatch(events.Renewed(boot_time_s(), extended=True))
+
+    def _probe_addresses(self) -> None:
+        for port in self.watched.values():
+            sent = [port.wire.send(probe) for probe in port.frames.probes]
+            if len(sent) < len(port.addresses) or not all(sent):
+                self.dispatch(events.ProbeNotSent(port.name))
+
+    def _announce(self, again: bool = False) -> None:
+        built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
+        self.announce_waits = built < len(self.lease.addresses)
+        neighbours = {name: port.neighbours.latest(MAX_UNICAST) for name, port in self.core.ports.items() if again}
+        self.announcer.announce(self.frames, neighbours, again, boot_time_s())
+
+    def _reserve(self, upto: int) -> None:
+        def write() -> None:
+            self.writer.store.terms.reserve(upto)
+            self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
+
+        self.writer.keep("terms", write)
+
+    def peer_macs(self) -> dict[str, str]:
+        """Return the MACs of the peer's virtual-IP ports as far as they are known, by port name."""
+        macs = {name: self.core.peer_mac(name) for name in self.watched}
+        return {name: mac.hex(":") for name, mac in macs.items() if any(mac)}
+
+    def slow_tick(self, now: float) -> None:
+        """Once a second: reopen closed paths, probe the references, and report reserved terms."""
+        if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
+            self._kept_macs = macs
+            self.writer.keep("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
+        if self.core.role is Role.PASSIVE:
+            self.services.feed_watchdog(now)  # an active gateway does this with each renewal
+        for path in (*self.udp.values(), *self.former.values()):
+            path.open()
+        if self.writer.reserved != self._reported_reserved:
+            self._reported_reserved = self.writer.reserved
+            self.dispatch(events.TermsReserved(self._reported_reserved))
+        if self.references or self.core.health.causes:
+            self._probe_references(now)
+
+    def _probe_references(self, now: float) -> None:
+        # These sockets are not polled, so upstream broadcasts do not wake the loop.
+        frames = (
+            frame
+            for port in self.reference_ports.values()
+            for _ in range(READS_PER_TICK)
+            for frame in port.wire.receive()
+        )
+        if self.references & {frame.address for frame in frames if isinstance(frame, AddressClaim)}:
+            self._reference_at = now
+        ports = (*self.watched.values(), *self.reference_ports.values())
+        sent = [port.wire.send(probe) for port in ports for probe in port.frames.references]
+        wanted = bool(self.references and self.frames)
+        self.references_unprobed = wanted and not sent
+        bad = wanted and now - self._reference_at > REFERENCE_TIMEOUT_S
+        self.dispatch(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
+
+    def set_frames(self, frames: dict[str, PortFrames]) -> None:
+        """Install newly built frames, and send the announcements that waited for them."""
+        self.frames = frames
+        for name, port in (*self.watched.items(), *self.reference_ports.items()):
+            port.frames = frames[name]
+        if self.announce_waits and self.core.role is Role.ACTIVE:
+            self._announce()
+
+    def close(self) -> None:
+        """Close every socket. Addresses are not touched."""
+        for path in (*self.udp.values(), *self.former.values()):
+            path.close()
+        for port in (*self.watched.values(), *self.reference_ports.values()):
+            port.wire.close()
+        self.announcer.close()
+        self.advertiser.close()
+
+
+def run_turn(runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
+    """Run one turn of the loop or the simulator: detect a stall since ``due``, read all input, then run timers.
+
+    Input comes first, so that no renewal overlooks a message of the peer (hard case ``stalls``).
+    """
+    if runtime is not None and now - due > runtime.core.plan.timing.late_s:
+        runtime.perform(runtime.core.recover_from_stall(now - due, now))
+    for reader in readers:
+        reader()
+    if runtime is not None:
+        runtime.turn()

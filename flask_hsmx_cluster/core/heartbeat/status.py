@@ -1,0 +1,567 @@
+"""The heartbeat's part of the status: its state and its alarms."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from ..decision import tables
+from ..decision.core import Core
+from ..decision.evidence import PathEvidence, PortEvidence
+from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, CauseKind, Phase, Role
+from ..health.alarms import Alarm, AlarmRegistry
+from ..health.snapshot import CommitStatus, Snapshot, StaleDataStatus
+from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
+from ..i18n.sentence import Sentence, joined
+from ..linux.clock import boot_time_s
+from .datagram import DropReason
+from .proofs import no_peer, pair_proofs
+
+if TYPE_CHECKING:
+    from ..health.data_freshness import DataFreshness
+    from ..settings.model import VirtualIP
+    from .runtime import NodeRuntime
+
+#: Loss above this is an alarm, percent.
+LOSS_ALARM_PERCENT = 5.0
+#: A clone is shown this long after it was last heard, s.
+CLONE_ALARM_DURATION_S = 600.0
+#: Delay before unreplicated writes raise an alarm, s. The peer may just be restarting.
+DEGRADED_ALARM_DELAY_S = 5.0
+
+NO_CLUSTER = Sentence("This gateway is not in a cluster.")
+ROLE_NAMES: dict[Role, RoleName] = {Role.PASSIVE: "passive", Role.ACTIVE: "active"}
+PHASE_TEXTS = {
+    Phase.LISTENING: Sentence("This gateway has just started. It does not take over during its start-up delay."),
+    Phase.FOLLOWING: Sentence("This gateway is passive and receives heartbeats from the active gateway."),
+    Phase.SUSPECTING: Sentence("This gateway receives no heartbeats and is probing every link."),
+    Phase.HOLDING: Sentence("This gateway receives no heartbeats, but the virtual IP is still in use."),
+    Phase.WAITING: Sentence("This gateway receives no heartbeats and cannot tell whether the other gateway is down."),
+    Phase.LEADING: Sentence("This gateway holds the virtual IPs and serves guests."),
+}
+
+ARBITER_USE_TEXTS = {
+    ArbiterUse.NONE: Sentence("not used"),
+    ArbiterUse.ASKED: Sentence("not required"),
+    ArbiterUse.REQUIRED: Sentence("required"),
+}
+
+LINK_NAMES = {
+    "sync": Sentence("the sync link"),
+    "backup": Sentence("the backup link"),
+    "service": Sentence("the guest network link"),
+}
+
+
+def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterator[Alarm]:
+    """Yield the alarm conditions that hold now."""
+    core = runtime.core
+    if now - runtime.clone_at < CLONE_ALARM_DURATION_S:
+        yield Alarm(
+            "clone",
+            "critical",
+            Sentence(
+                "Another machine with this gateway's identity is running. This gateway does not take over "
+                "until it stops."
+            )
+            if core.is_clone_alive()
+            else Sentence("Another machine uses this gateway's identity."),
+            Sentence("If this disk was copied, run `flask cluster leave --force` on the copy and join it again."),
+        )
+    if core.terms.is_exhausted():
+        yield Alarm(
+            "terms",
+            "critical",
+            Sentence("Failover is disabled: the term counter is exhausted."),
+            Sentence("Leave the cluster on both gateways, then create it again."),
+        )
+    peer_restarting = (
+        core.restart.is_peer_restarting() and core.phase in (Phase.HOLDING, Phase.LEADING) and not core.is_peer_fresh()
+    )
+    if peer_restarting:
+        yield Alarm(
+            "restart",
+            "warning",
+            Sentence("The agent of %(peer)s is restarting.", peer=core.plan.peer_name),
+            Sentence("No action is needed. If it is not back in time, this gateway takes over.")
+            if core.role is Role.PASSIVE
+            else Sentence("No action is needed. A failover is not possible until it is back."),
+        )
+    elif core.plan.peer:
+        yield from _path_alarms(runtime, now)
+        yield from _peer_fault_alarms(core, now)
+        yield from _arbiter_alarms(core, now)
+    for index, (name, port) in enumerate(core.ports.items()):
+        if port.conflict(now):
+            yield Alarm(
+                f"conflict_{name}",
+                "critical",
+                Sentence(
+                    "Another device (%(mac)s) uses a virtual IP on %(name)s.", mac=port.conflict_mac.hex(":"), name=name
+                ),
+                Sentence("Find the device with this MAC address and give it another IP address."),
+            )
+        if not port.carrier and name not in runtime.missing:
+            yield Alarm(
+                f"carrier_{name}",
+                "critical",
+                Sentence("Interface %(name)s has no carrier.", name=name),
+                Sentence("Check its cable and switch port."),
+            )
+        elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
+            yield Alarm(
+                f"unseen_{name}",
+                "critical",
+                Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
+                Sentence("Check the switch port and the VLAN of this interface."),
+            )
+    for name in runtime.missing:
+        yield Alarm(
+            f"missing_{name}",
+            "critical",
+            Sentence(
+                "This gateway has no interface %(name)s. Its networks and IP aliases are unavailable "
+                "while this gateway is active.",
+                name=name,
+            ),
+            Sentence("Create the interface on this gateway, with the same name as on the other gateway."),
+        )
+    yield from runtime.advertiser.alarms(now)
+    if refused := runtime.lease.refused:
+        device, address = min(refused)
+        if len(refused) > 1:
+            named: str = Sentence("%(address)s and %(count)s more", address=address, count=len(refused) - 1)
+        else:
+            named = address
+        yield Alarm(
+            "refused",
+            "critical",
+            Sentence(
+                "This gateway's kernel refuses %(address)s: %(why)s.", address=named, why=refused[device, address].why
+            ),
+            Sentence("Check the interface on both gateways. For example, IPv6 may be disabled on it."),
+        )
+    if stray := runtime.reconciler.persistent_stray(now):
+        yield Alarm(
+            "stray",
+            "critical",
+            Sentence(
+                "Another program on this gateway keeps adding the shared address %(stray)s. Both "
+                "gateways may answer on it.",
+                stray=stray,
+            ),
+            Sentence("Remove the address from this gateway's own network settings and scripts."),
+        )
+    if runtime.lease.route_problem and core.role is Role.ACTIVE:
+        yield Alarm(
+            "routes",
+            "critical",
+            Sentence("Shared routes: %(problem)s.", problem=runtime.lease.route_problem),
+            Sentence("Check the router address of each route."),
+        )
+    if Cause(CauseKind.NO_REFERENCE) in core.health.causes:
+        yield Alarm(
+            "reference",
+            "warning",
+            Sentence("No reference address answers."),
+            Sentence("Check the upstream router and the reference addresses in the advanced settings."),
+        )
+    if Cause(CauseKind.DISK) in core.health.causes:
+        yield Alarm(
+            "disk", "warning", Sentence("The disk is nearly full."), Sentence("Free some space on this gateway.")
+        )
+    if Cause(CauseKind.DATABASE) in core.health.causes:
+        yield Alarm(
+            "database",
+            "critical",
+            Sentence("The database does not answer, or its shared data cannot be used."),
+            Sentence("Check PostgreSQL on this gateway."),
+        )
+    yield from _data_alarms(runtime, now)
+    yield from _stale_alarms(core, freshness)
+    if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
+        yield Alarm(
+            "hold",
+            "critical",
+            _phase_text(core),
+            Sentence("Check the cables between the gateways. No manual failover is needed.")
+            if core.phase is Phase.HOLDING
+            else Sentence("Check the cables of both gateways. Force a takeover only if the other gateway is off."),
+        )
+
+
+def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
+    peer = core.peer
+    fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
+    if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
+        yield Alarm(
+            "arbiter_differs",
+            "warning",
+            Sentence(
+                "The two gateways use the arbiter differently: %(here)s here, %(there)s on %(peer)s.",
+                here=ARBITER_USE_TEXTS[core.arbiter.use],
+                there=ARBITER_USE_TEXTS[peer.arbiter],
+                peer=core.plan.peer_name,
+            ),
+            Sentence("Give HSMX_CLUSTER_ARBITER and HSMX_CLUSTER_ARBITER_REQUIRED the same values on both gateways."),
+        )
+
+
+def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+    core = runtime.core
+    down = [name for name, path in core.paths.items() if _path_state(core, path, now) == "down"]
+    if down and len(down) == len(core.paths):
+        yield Alarm(
+            "peer",
+            "critical",
+            Sentence("%(peer)s is unreachable on every link. A failover is not possible.", peer=core.plan.peer_name),
+            Sentence(
+                "Check that %(peer)s is powered on and its agent is running. Then check its cables.",
+                peer=core.plan.peer_name,
+            ),
+        )
+        return
+    path_down_s = core.plan.timing.path_down_s
+    if core.peer_at is None or now - core.peer_at > path_down_s / 2 or now - core.contact_since <= path_down_s:
+        return  # the peer is just leaving or returning, so single paths cannot be judged yet
+    cuts_data = core.plan.data and all(name in down for name, path in core.paths.items() if path.path.direct)
+    for name in down:
+        text = Sentence("No heartbeats arrive over %(link)s.", link=LINK_NAMES.get(name, name))
+        is_critical = cuts_data and name == "sync"
+        yield Alarm(
+            f"path_{name}",
+            "critical" if is_critical else "warning",
+            joined([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
+            Sentence("Check the cable of interface %(port)s on both gateways.", port=core.paths[name].path.port),
+        )
+    for name, path in core.paths.items():
+        loss = path.loss_percent(core.plan.timing.interval_s)
+        if name not in down and loss > LOSS_ALARM_PERCENT:
+            yield Alarm(
+                f"loss_{name}",
+                "warning",
+                Sentence(
+                    "%(loss)s %% of the heartbeats over %(link)s are lost.",
+                    loss=f"{loss:.0f}",
+                    link=LINK_NAMES.get(name, name),
+                ),
+                Sentence("Check the cable and the switch port."),
+            )
+
+
+def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
+    """Yield those faults of the other gateway that cause alarms here, so that the operator looks there."""
+    if core.peer is None or not core.peer_up():
+        return
+    peer = core.plan.peer_name
+    causes = core.peer.causes
+    silent_ports = {path.path.port for path in core.paths.values() if _path_state(core, path, now) == "down"}
+    for index, name in enumerate(core.plan.ports):
+        if name not in silent_ports:
+            continue
+        if Cause(CauseKind.NO_CARRIER, index) in causes:
+            yield Alarm(
+                f"peer_carrier_{name}",
+                "critical",
+                Sentence("Interface %(name)s of %(peer)s has no carrier.", name=name, peer=peer),
+                Sentence("Check its cable and switch port."),
+            )
+        elif Cause(CauseKind.UNSEEN, index) in causes:
+            yield Alarm(
+                f"peer_unseen_{name}",
+                "critical",
+                Sentence("Interface %(name)s of %(peer)s is cut off from its network.", name=name, peer=peer),
+                Sentence("Check the switch port and the VLAN of this interface."),
+            )
+    if Cause(CauseKind.DATABASE) in causes:
+        yield Alarm(
+            "peer_database",
+            "critical",
+            Sentence("The database of %(peer)s does not answer, or its shared data cannot be used.", peer=peer),
+            Sentence("Check PostgreSQL on %(peer)s.", peer=peer),
+        )
+
+
+def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+    core = runtime.core
+    since = degraded_since(core)
+    heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_DELAY_S
+    follower = runtime.database.follower
+    being_filled = heard and follower is not None and not follower["filled"]
+    if since is not None and now - since > DEGRADED_ALARM_DELAY_S and not being_filled:
+        yield Alarm(
+            "degraded",
+            "critical",
+            Sentence(
+                "Writes are confirmed by this gateway only: %(peer)s does not have them yet.", peer=core.plan.peer_name
+            ),
+            Sentence(
+                "This ends automatically when %(peer)s has caught up. If it lasts, check Data on its status page.",
+                peer=core.plan.peer_name,
+            )
+            if core.peer_up()
+            else Sentence("This ends automatically when %(peer)s is back and has caught up.", peer=core.plan.peer_name),
+        )
+
+
+def _stale_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
+    peer = core.plan.peer_name
+    since = freshness.in_step_at[:16].replace("T", " ")
+    age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
+    if core.passive.waits_for_data():
+        yield Alarm(
+            "stale_wait",
+            "critical",
+            joined(
+                [
+                    Sentence(
+                        "This gateway started alone and does not serve yet: %(peer)s may have newer data.", peer=peer
+                    ),
+                    age,
+                ]
+            ),
+            Sentence("Bring %(peer)s back, or allow this gateway to serve in the advanced settings.", peer=peer)
+            if core.plan.timing.stale_wait_s == NEVER
+            else Sentence("Bring %(peer)s back. If it stays away, this gateway takes over automatically.", peer=peer),
+        )
+    elif core.role is Role.ACTIVE and core.behind:
+        yield Alarm(
+            "stale",
+            "critical",
+            joined([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
+            Sentence(
+                "%(peer)s is reachable. Its unreplicated writes go to quarantine as soon as its database is resynced.",
+                peer=peer,
+            )
+            if core.peer_up()
+            else Sentence(
+                "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
+                peer=peer,
+            ),
+        )
+
+
+def degraded_since(core: Core) -> float | None:
+    """Return since when (boot time, s) an active gateway of two writes alone; None if it does not."""
+    data = core.data
+    is_synchronous_pair = core.plan.data and core.plan.synchronous and core.plan.peer
+    if not (is_synchronous_pair and core.role is Role.ACTIVE and data.writable and not data.synchronous):
+        return None
+    return core.since if data.degraded_since is None else data.degraded_since
+
+
+def _path_state(core: Core, path: PathEvidence, now: float) -> str:
+    if path.heard_at is None:
+        return "down" if now - core.began > 3 * core.plan.timing.path_down_s else "unknown"
+    return "down" if path.silent_s(now) > core.plan.timing.path_down_s else "up"
+
+
+def snapshot(
+    runtime: NodeRuntime | None,
+    registry: AlarmRegistry,
+    maintenance_left_s: int | None,
+    dropped: int,
+    freshness: DataFreshness,
+) -> Snapshot:
+    """Return the heartbeat's part of the verb ``status``."""
+    if runtime is None:
+        return {
+            "node": {
+                "role": "standalone",
+                "since_s": 0.0,
+                "why": "not in a cluster",
+                "term": 0,
+                "phase": "standalone",
+                "phase_text": NO_CLUSTER,
+                "maintenance_left_s": None,
+                "health": [],
+            },
+            "peer": None,
+            "paths": [],
+            "virtual_ips": [],
+            "router_advertisements": [],
+            "alarms": [],
+            "pair_proofs": [no_peer(NO_CLUSTER, boot_time_s())],
+            "preference": None,
+            "data": {
+                "synchronous": False,
+                "wants_synchronous": True,
+                "degraded_since_s": None,
+                "follower": None,
+                "stale": None,
+            },
+            "arbiter": None,
+            "counters": {},
+        }
+    core = runtime.core
+    now = boot_time_s()
+    return {
+        "node": {
+            "role": ROLE_NAMES[core.role],
+            "since_s": round(now - core.since, 1),
+            "why": core.why,
+            "term": core.term.counter,
+            "phase": core.phase.name.lower(),
+            "phase_text": _phase_text(core),
+            "maintenance_left_s": maintenance_left_s,
+            "health": _health_status(frozenset(core.health.causes), core),
+        },
+        "peer": _peer_status(core, now),
+        "paths": [_path_status(runtime, path, now) for path in core.paths.values()],
+        "virtual_ips": [_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
+        "router_advertisements": runtime.advertiser.status(now),
+        "alarms": registry.as_dicts(now),
+        "pair_proofs": list(pair_proofs(core, now)),
+        "preference": _preference_status(core),
+        "data": _commit_status(runtime, now, freshness),
+        "arbiter": core.arbiter.reply.name.lower() if core.arbiter.reply is not None else None,
+        "counters": {
+            **{refusal.value: 0 for refusal in DropReason},
+            **runtime.codec.counters,
+            "mended": runtime.reconciler.repairs,
+            "events_dropped": dropped,
+            "renewal_slowest_us": int(runtime.renewal_slowest_s * 1e6),
+        },
+    }
+
+
+def _health_status(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
+    return [
+        {
+            "key": f"{cause.kind.name.lower()}_{cause.port}",
+            "text": tables.in_words([cause], core.plan),
+            "moves": True,
+        }
+        for cause in sorted(causes)
+    ]
+
+
+def _peer_status(core: Core, now: float) -> PeerStatus | None:
+    if not core.plan.peer:
+        return None
+    beat = core.peer
+    fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
+    return {
+        "id": core.plan.peer,
+        "name": core.plan.peer_name,
+        "role": ROLE_NAMES[beat.role] if beat and fresh else "unknown",
+        "heard_ms": None if core.peer_at is None else round((now - core.peer_at) * 1000, 1),
+        "patience_ms": round(core.stalls.dead_time_s() * 1000),
+        "health": _health_status(beat.causes, core) if beat and fresh else [],
+        "maintenance": bool(beat and fresh and beat.maintenance),
+        "revision": beat.revision if beat else 0,
+        "term": beat.term.counter if beat else 0,
+    }
+
+
+def _path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
+    core = runtime.core
+    udp = runtime.udp.get(path.path.name)
+    state = _path_state(core, path, now)
+    why = ""
+    if state == "down":
+        why = (udp.problem if udp else "") or Sentence("no heartbeats arrive")
+    return {
+        "name": path.path.name,
+        "kind": path.path.kind,
+        "port": path.path.port,
+        "local": udp.ends.local if udp else path.path.port,
+        "remote": udp.ends.remote if udp else "",
+        "state": state,
+        "heard_ms": None if path.heard_at is None else round(path.silent_s(now) * 1000, 1),
+        "rtt_ms": None if path.rtt_s is None else round(path.rtt_s * 1000, 3),
+        "loss_percent": round(path.loss_percent(core.plan.timing.interval_s), 1),
+        "why": why,
+    }
+
+
+def _virtual_ip_status(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
+    core = runtime.core
+    held = core.role is Role.ACTIVE and core.renewed_at is not None
+    refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
+    reading, text = _describe_virtual_ip(core, core.ports[vip.port], held, now)
+    if held and (why := refusals.get(str(vip.address.ip))):
+        held = False
+        reading = "refused"
+        text = Sentence("this gateway's kernel refuses it: %(why)s", why=why)
+    return {"address": str(vip.address), "port": vip.port, "held": held, "reading": reading, "text": text}
+
+
+def _describe_virtual_ip(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
+    if port.conflict(now):
+        return "conflict", Sentence("another device (%(mac)s) uses it too", mac=port.conflict_mac.hex(":"))
+    no_carrier = Sentence("%(port)s has no carrier", port=port.port)
+    peer = core.plan.peer_name
+    if held:
+        return ("held", Sentence("held by this gateway")) if port.carrier else ("no_carrier", no_carrier)
+    reading = port.reading(now - 1.5, not core.peer_was_active, core.peer_at)
+    texts = {
+        "no_carrier": no_carrier,
+        "answered": Sentence("answers from %(peer)s, unless its kernel refuses this address", peer=peer)
+        if core.peer is not None and REFUSED in core.peer.causes
+        else Sentence("answers from %(peer)s", peer=peer),
+        "silent": Sentence("does not answer"),
+        "blind": Sentence("unknown: no traffic has been seen on this interface yet"),
+    }
+    return reading.value, texts[reading.value]
+
+
+def _commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> CommitStatus:
+    core = runtime.core
+    since = degraded_since(core)
+    return {
+        "synchronous": core.data.synchronous,
+        "wants_synchronous": core.plan.synchronous,
+        "degraded_since_s": None if since is None else round(now - since, 1),
+        "follower": runtime.database.follower if core.role is Role.ACTIVE else None,
+        "stale": _stale_data_status(core, freshness, now),
+    }
+
+
+def _stale_data_status(core: Core, freshness: DataFreshness, now: float) -> StaleDataStatus | None:
+    """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
+    waits = core.passive.waits_for_data()
+    if not waits and not (core.role is Role.ACTIVE and core.behind):
+        return None
+    left_s = core.passive.listening_ends_at() - now if waits else 0.0
+    return {"in_step_at": freshness.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
+
+
+def _phase_text(core: Core) -> str:
+    peer = core.plan.peer_name
+    arbiter = core.arbiter
+    if core.passive.waits_for_data():
+        return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
+    if core.phase is Phase.WAITING and arbiter.reply is ArbiterReply.DENIED:
+        return Sentence(
+            "This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s serve.", peer=peer
+        )
+    if core.phase is Phase.WAITING and arbiter.use is ArbiterUse.REQUIRED and arbiter.reply is ArbiterReply.SILENT:
+        return Sentence(
+            "This gateway receives no heartbeats. It stays passive because the arbiter, which is "
+            "required, does not answer."
+        )
+    if core.phase is Phase.HOLDING and core.restart.is_peer_restarting():
+        return Sentence(
+            "This gateway waits up to %(seconds)s s for %(peer)s, whose agent is restarting.",
+            seconds=f"{core.restart.peer_until - core.now:.0f}",
+            peer=peer,
+        )
+    return PHASE_TEXTS[core.phase]
+
+
+def _preference_status(core: Core) -> PreferenceStatus | None:
+    """Return which gateway is preferred, and when it takes over again; None: none is."""
+    preference = core.preference
+    plan = core.plan
+    if not plan.preferred or not plan.peer:
+        return None
+    left_s = preference.left_s()
+    return {
+        "node": plan.preferred,
+        "name": plan.peer_name if plan.preferred == plan.peer else "",
+        "delay_s": round(preference.delay_s() if preference.is_applicable() else plan.preferred_delay_s),
+        "failed": preference.failed,
+        "left_s": None if left_s is None else round(left_s),
+        "why": preference.blocking_reason() if preference.is_applicable() else "",
+    }

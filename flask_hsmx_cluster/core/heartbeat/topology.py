@@ -1,0 +1,261 @@
+"""A cluster membership, and the paths, keys and addresses that follow from it."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from ipaddress import IPv6Address, IPv6Network
+
+from ..decision.model import ArbiterUse, Path, Plan
+from ..linux.ports import Port
+from ..linux.router_advertisement import Advertisement, Prefix, virtual_link_local
+from ..linux.virtual_mac import virtual_mac
+from ..settings.keys import Key
+from ..settings.model import Settings, timing_of
+from ..values import Interface
+from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
+from .transport import UdpEnds
+
+
+@dataclass(frozen=True)
+class Membership:
+    """This gateway's place in its cluster.
+
+    :param node_id: this gateway.
+    :param settings: the settings in force.
+    :param revision: their number.
+    :param keys: the first signs, all verify.
+    :param claim: True only where a cluster has just been created: become active at once.
+    :param digest: digest of the settings revision, hex; tells two revisions of one number apart.
+    :param retired: keys that the cluster had before; a gateway that was replaced has one still.
+    :param there: the peer's settings, if they still differ.
+    """
+
+    node_id: str
+    settings: Settings
+    revision: int
+    keys: tuple[Key, ...]
+    claim: bool = False
+    digest: str = ""
+    retired: tuple[Key, ...] = ()
+    there: Settings | None = None
+
+
+@dataclass(frozen=True)
+class UdpPlan:
+    """A UDP path to be opened.
+
+    :param former: the ends that the peer may have still, where they are being changed.
+    """
+
+    name: str
+    tag: int
+    ends: UdpEnds
+    former: UdpEnds | None = None
+
+
+@dataclass(frozen=True)
+class EthernetPlan:
+    """An Ethernet path on a watched port."""
+
+    name: str
+    tag: int
+    port: str
+
+
+@dataclass(frozen=True)
+class PlannedAddress:
+    """An address that is on the active gateway only, with where it comes from.
+
+    :param alias: one of many: an IP alias.
+    :param virtual_mac: it goes on the port's virtual MAC. Where one virtual IP of a port does, networks and aliases
+        of the port do, too.
+    """
+
+    address: Interface
+    port: str
+    alias: bool
+    virtual_mac: bool
+
+
+def planned_addresses(settings: Settings) -> list[PlannedAddress]:
+    """Return all shared addresses: virtual IPs, then networks, their virtual link-local addresses, then aliases."""
+    virtual = {vip.port for vip in settings.virtual_ips if vip.virtual_mac}
+    lans6 = dict.fromkeys(lan.port for lan in settings.networks if lan.address.version == 6)
+    return [
+        *(PlannedAddress(vip.address, vip.port, False, vip.virtual_mac) for vip in settings.virtual_ips),
+        *(PlannedAddress(lan.address, lan.port, False, lan.port in virtual) for lan in settings.networks),
+        *(
+            PlannedAddress(virtual_link_local(settings.cluster_id, port), port, False, port in virtual)
+            for port in lans6
+        ),
+        *(PlannedAddress(alias.address, alias.port, True, alias.port in virtual) for alias in settings.aliases),
+    ]
+
+
+def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
+    """Return all shared addresses by port: those of virtual IPs first, then of networks, then of aliases."""
+    by_port: dict[str, list[PlannedAddress]] = {}
+    for planned in planned_addresses(settings):
+        by_port.setdefault(planned.port, []).append(planned)
+    return by_port
+
+
+def watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
+    """Return the addresses that are probed on each port, in an order that is the same on both gateways.
+
+    A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
+    ports as fit in a heartbeat, so its work is bounded. :mod:`.reachability` watches the further ports.
+    """
+    virtual = {vip.address for vip in settings.virtual_ips}
+    ports = list(shared_by_port(settings).items())[:MAX_PORTS]
+    return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
+
+
+def reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
+    """Return the reference addresses to probe on each port: those in one of its shared or own networks.
+
+    The upstream router's port usually has no shared address.
+    """
+    if not settings.advanced.references:
+        return {}
+    shared = shared_by_port(settings)
+    references = {}
+    ours = {entry.address.ip for entries in shared.values() for entry in entries}
+    for name, port in ports.items():
+        networks = [entry.address.network for entry in shared.get(name, ()) if not entry.alias]
+        networks += [address.interface.network for address in port.addresses if address.interface.ip not in ours]
+        near = [str(ip) for ip in settings.advanced.references if any(ip in network for network in networks)]
+        if near and port.mac.count(":") == 5:  # others have no ARP
+            references[name] = near
+    return references
+
+
+def advertisements_by_port(settings: Settings) -> dict[str, Advertisement]:
+    """Return one router advertisement per port, covering all its networks."""
+    advertisements: dict[str, Advertisement] = {}
+    for lan in settings.networks:
+        network = lan.address.network
+        if not lan.advertise or not isinstance(network, IPv6Network):
+            continue
+        before = advertisements.get(lan.port, Advertisement())
+        prefixes = {prefix.network: prefix for prefix in before.prefixes}
+        autonomous = lan.autonomous or (network in prefixes and prefixes[network].autonomous)
+        prefixes[network] = Prefix(network, autonomous)
+        dns = (lan.dns,) if isinstance(lan.dns, IPv6Address) else ()
+        advertisements[lan.port] = Advertisement(
+            tuple(prefixes.values()),
+            before.managed or lan.advertise == "dhcp",
+            before.other or lan.advertise == "stateless-dhcp",
+            tuple(dict.fromkeys((*before.dns, *dns))),
+        )
+    return advertisements
+
+
+def watched_port_names(settings: Settings) -> tuple[str, ...]:
+    """Return the ports that are watched."""
+    return tuple(watched_addresses(settings))
+
+
+def virtual_mac_of(settings: Settings, port: str) -> str:
+    """Return the virtual MAC of a port, or "" where none of its addresses has one."""
+    wanted = any(vip.virtual_mac for vip in settings.virtual_ips if vip.port == port)
+    return virtual_mac(settings.cluster_id, port) if wanted else ""
+
+
+def udp_paths(membership: Membership, udp_port: int) -> list[UdpPlan]:
+    """Return the UDP paths: each link whose both ends are known."""
+    former = _link_ends(membership, membership.there, udp_port) if membership.there else {}
+    return [
+        UdpPlan(kind, path_tag(kind), ends, former[kind] if former.get(kind, ends) != ends else None)
+        for kind, ends in _link_ends(membership, membership.settings, udp_port).items()
+    ]
+
+
+def _link_ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
+    """Return own and other end of each link whose both ends are known, by its kind."""
+    peer = membership.settings.peer_of(membership.node_id)
+    ends = {}
+    for link in settings.links:
+        mine = link.ends.get(membership.node_id)
+        theirs = link.ends.get(peer.node_id) if peer else None
+        if mine and theirs:
+            ends[str(link.kind)] = UdpEnds(mine.port, str(mine.address.ip), str(theirs.address.ip), udp_port)
+    return ends
+
+
+def ethernet_paths(membership: Membership) -> list[EthernetPlan]:
+    """Return the Ethernet paths: one on each watched port, once there is a peer."""
+    if membership.settings.peer_of(membership.node_id) is None:
+        return []
+    return [
+        EthernetPlan(f"{port} (Ethernet)", path_tag("ethernet", index), port)
+        for index, port in enumerate(watched_port_names(membership.settings))
+    ]
+
+
+def core_plan(
+    membership: Membership,
+    udp_port: int,
+    peer_macs: Mapping[str, str],
+    data: bool = False,
+    synchronous: bool = True,
+    services: bool = False,
+    checks: tuple[str, ...] = (),
+    arbiter: ArbiterUse = ArbiterUse.NONE,
+) -> Plan:
+    """Return the settings that the core needs. :class:`Plan` describes the parameters."""
+    settings = membership.settings
+    peer = settings.peer_of(membership.node_id)
+    watched = watched_addresses(settings)
+    ports = tuple(watched)
+    return Plan(
+        node=membership.node_id,
+        peer=peer.node_id if peer else "",
+        peer_name=peer.name if peer else "",
+        paths=(
+            *(
+                Path(path.name, path.name, path.ends.device, direct=path.name in ("sync", "backup"))
+                for path in udp_paths(membership, udp_port)
+            ),
+            *(Path(path.name, "ethernet", path.port) for path in ethernet_paths(membership)),
+        ),
+        ports=ports,
+        further_ports=tuple(shared_by_port(settings))[len(ports) :],
+        addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
+        timing=timing_of(settings.advanced),
+        revision=membership.revision,
+        data=data,
+        synchronous=synchronous,
+        services=services,
+        checks=checks,
+        arbiter=arbiter,
+        preferred=settings.advanced.preferred,
+        preferred_delay_s=60.0 * settings.advanced.preferred_delay_min,
+        peer_macs=tuple(bytes.fromhex(peer_macs.get(port, "").replace(":", "")) for port in ports),
+    )
+
+
+def create_codec(membership: Membership, incarnation: bytes) -> Codec:
+    """Return the codec of a membership."""
+    peer = membership.settings.peer_of(membership.node_id)
+    return Codec(
+        cluster=_cluster_bytes(membership),
+        node=bytes.fromhex(membership.node_id),
+        peer=bytes.fromhex(peer.node_id) if peer else b"",
+        keys={key.key_id: key.secret for key in membership.keys},
+        signing=membership.keys[0].key_id,
+        incarnation=incarnation,
+        challenges=Challenges(),
+    )
+
+
+def create_eviction_notice(membership: Membership) -> EvictionNotice:
+    """Return the codec of this cluster's eviction notices."""
+    keys, retired = ({key.key_id: key.secret for key in ring} for ring in (membership.keys, membership.retired))
+    return EvictionNotice(_cluster_bytes(membership), keys, retired)
+
+
+def _cluster_bytes(membership: Membership) -> bytes:
+    return hashlib.sha256(membership.settings.cluster_id.encode()).digest()[:8]

@@ -1,0 +1,341 @@
+"""The loop's non-blocking clients of three workers: database, services and arbiter."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, Final, Protocol
+
+from ..decision import events
+from ..decision.events import Severity
+from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
+from ..decision.takeover import YIELD_TIMEOUT_S
+from ..i18n.sentence import Sentence
+from ..linux.clock import boot_time_s
+from ..logs import Trouble
+from ..rpc.request import WorkerRequest
+from ..rpc.worker_api import (
+    AcquireGrant,
+    Demote,
+    ExtendWriteLease,
+    FollowerReport,
+    GetCommitMode,
+    Promote,
+    ReleaseGrant,
+    RenewWriteLease,
+    SetStage,
+    SetSynchronous,
+    StageName,
+    StopWrites,
+)
+from ..values import Json
+
+log = logging.getLogger(__name__)
+#: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
+WRITE_LEASE_MARGIN_S = 0.1
+#: Open transactions get this long to end in a handover, s.
+TRANSACTION_TIMEOUT_S = 0.1
+#: An initial copy ends with the first synchronous commit, or this long after its last row, s. No alarm lies between.
+FIRST_COMMIT_TIMEOUT_S = 3.0
+Record = Callable[[str, Severity, str, tuple[str, ...]], None]
+#: The stage names of the services worker.
+BEFORE_ACTIVE: Final = "before_active"
+ACTIVE: Final = "after_active"
+BEFORE_PASSIVE: Final = "before_passive"
+PASSIVE: Final = "after_passive"
+#: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
+GRANT_MARGIN_S = 2
+#: Maximum length of the arbiter's error text.
+MAX_TEXT = 400
+ARBITER_REPLIES = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIED, "silent": ArbiterReply.SILENT}
+
+
+class WorkerLink(Protocol):
+    """The fast socket of a ``WorkerProcess``."""
+
+    def fileno(self) -> int | None: ...
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool: ...
+    def receive(self) -> Iterable[Json] | None: ...
+    def distrust(self) -> None: ...
+
+
+class DatabaseLink(WorkerLink, Protocol):
+    @property
+    def shared(self) -> bool:
+        """Whether the database is shared. It may be prepared after the worker's start."""
+
+
+def _receive_events(link: WorkerLink | None, parse: Callable[[Json], list[events.Event]]) -> list[events.Event] | None:
+    """Return a worker's messages as events; None if it has gone or sent a malformed one."""
+    if link is None or (messages := link.receive()) is None:
+        return None
+    try:
+        return [event for message in messages for event in parse(message)]
+    except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
+        link.distrust()  # the loop keeps the addresses, so it must not crash
+        return None
+
+
+class DatabaseClient:
+    """A non-blocking client of the database worker.
+
+    :param link: the replicator; without one, or while it shares nothing, the database is not shared.
+    :param synchronous: commits are to wait for the peer.
+    """
+
+    def __init__(self, link: DatabaseLink | None, synchronous: bool = True) -> None:
+        self._link = link
+        self.synchronous = synchronous
+        self._term = Term(0, "")  #: the last term that requested the write lease
+        self._granted = Term(0, "")  #: the last term reported to the core as writable
+        self._mode_known = True  #: the database has reported its commit mode since the last promotion
+        #: the peer's last replication state
+        self.follower: FollowerReport | None = None
+        self._filling_until = 0.0
+        self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
+
+    @property
+    def shared(self) -> bool:
+        return self._link is not None and self._link.shared
+
+    def fileno(self) -> int | None:
+        return self._link.fileno() if self._link else None
+
+    def promote(self, term: Term, lease_s: float) -> bool:
+        """Ask for the write lease, then for the commit mode; False if the worker is not running."""
+        self._term = term
+        self._mode_known = False
+        sent = self._post(Promote(term=term.counter, until_s=_write_lease_end(lease_s)))
+        self._post(GetCommitMode(term=term.counter))
+        return sent
+
+    def renew(self, term: Term, lease_s: float) -> bool:
+        """Extend the write lease with the address lease. A missing one is granted again."""
+        self._term = term
+        sent = self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
+        if not self._mode_known:  # else commits could wait for a dead peer, and the core would never end that
+            self._post(GetCommitMode(term=term.counter))
+        return sent
+
+    def extend_lease(self, term: Term, lease_s: float) -> bool:
+        """Extend the write lease over a restart of this agent; a missing one is not granted."""
+        return self._post(ExtendWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
+
+    def stop_writes(self, bulk: bool) -> bool:
+        """Ask to refuse writes and to wait until the peer has the last one; with ``bulk``, of the bulk tables too."""
+        self._granted = Term(0, "")
+        if bulk:
+            return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
+        # After a downgrade, the worker refuses the argument ``bulk``.
+        return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S))
+
+    def demote(self) -> bool:
+        """Ask to make the database read-only."""
+        self.follower = None
+        self._granted = Term(0, "")
+        return self._post(Demote())
+
+    def set_synchronous(self, on: bool) -> bool:
+        """Ask to let commits wait for the peer, or no longer."""
+        return self._post(SetSynchronous(on=on))
+
+    def receive(self) -> list[events.Event] | None:
+        """Return the worker's messages as events; None when the replicator has gone."""
+        received = _receive_events(self._link, self._parse_message)
+        if received is None:
+            self._mode_known = False  # the next replicator keeps the mode that it finds
+        return received
+
+    def _post(self, request: WorkerRequest[Any]) -> bool:
+        return self._link is not None and self._link.post(request)
+
+    def _parse_message(self, message: Json) -> list[events.Event]:
+        if message.get("event") == "follower":
+            self._store_follower(message)
+            return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
+        if message.get("event") == "commit":
+            waited = message["waited"] is True
+            if waited and self._filling_until:
+                self._filling_until = 0.0
+                if self.follower is not None:
+                    self.follower = {**self.follower, "filled": True}
+            return [events.CommitSeen(waited)] if self._granted == self._term else []
+        ok = bool(message["ok"])
+        result = message.get("result") or {}
+        text = "" if ok else str(message["error"]["message"])
+        self._log_result(str(message["verb"]), text)
+        match message["verb"]:
+            case "promote" | "renew" | "is_synchronous" if message["term"] != self._term.counter:
+                return []  # it belongs to an earlier term
+            case "promote":
+                self._granted = self._term if ok else self._granted
+                return [events.DataPromoted(self._term, ok, text)]
+            case "is_synchronous" if ok and self._granted == self._term:
+                self._mode_known = True
+                return _commit_mode_events(result)
+            case "renew" if ok and (not result["renewed"] or self._granted != self._term):
+                self._granted = self._term  # includes a lease kept over a restart
+                return [events.DataPromoted(self._term, True), *_commit_mode_events(result)]
+            case "keep":
+                return [events.DataKept(ok and bool(result["kept"]))]
+            case "yield":
+                confirmed = ok and bool(result["confirmed"])
+                return [
+                    events.DataYielded(confirmed, text or ("" if confirmed else Sentence("the operation timed out")))
+                ]
+            case "set_synchronous":
+                return [events.SynchronousSet(bool(result["on"]) if ok else None)]
+        return []
+
+    def _store_follower(self, message: Json) -> None:
+        now = boot_time_s()
+        filled = message.get("filled", True)
+        if self.synchronous and not filled:
+            self._filling_until = now + FIRST_COMMIT_TIMEOUT_S
+        self.follower = FollowerReport(
+            streaming=message["streaming"],
+            caught_up=message["caught_up"],
+            filled=filled and now >= self._filling_until,
+            lag_bytes=message.get("lag_bytes", 0),
+            kept_bytes=message.get("kept_bytes", 0),
+            wal_status=message.get("wal_status", ""),
+            brake_ms=message.get("brake_ms", 0),
+        )
+
+    def _log_result(self, verb: str, problem: str) -> None:
+        """Log failures and recoveries. Alarms are raised elsewhere."""
+        if problem:
+            self._trouble.setdefault(
+                verb,
+                Trouble(log, f"The database accepts {verb} again"),
+            ).failed(f"The database refused {verb}: {problem}")
+        elif verb in self._trouble:
+            self._trouble[verb].over()
+
+
+def _write_lease_end(lease_s: float) -> float:
+    return boot_time_s() + lease_s - WRITE_LEASE_MARGIN_S
+
+
+def _commit_mode_events(result: Json) -> list[events.Event]:
+    return [events.SynchronousSet(bool(result["synchronous"]))] if "synchronous" in result else []
+
+
+class ServicesClient:
+    """A non-blocking client of the services worker.
+
+    :param link: the process; without one nothing follows the role.
+    :param record: writes to the event log.
+    """
+
+    def __init__(self, link: WorkerLink | None, record: Record) -> None:
+        self._link = link
+        self._record = record
+        self._stage: StageName = PASSIVE
+        self._turn = 0
+        self._reason = ""
+        self._released = False
+        self._term = Term(0, "")
+        #: whether any service or hook follows the role
+        self.follow = False
+        #: names of the host's checks that may move the role
+        self.checks: tuple[str, ...] = ()
+        #: the stages whose completion is waited for
+        self.awaited: Collection[str] = ()
+
+    def fileno(self) -> int | None:
+        return self._link.fileno() if self._link else None
+
+    def set_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
+        """Send a new stage; False if no answer is to be waited for.
+
+        :param reason: why the role changes, in words.
+        :param released: the peer's active-only services have certainly stopped.
+        """
+        self._stage = stage
+        self._turn += 1
+        self._reason = reason
+        self._term = term
+        self._released = released
+        return self._send_stage(boot_time_s()) and stage in self.awaited
+
+    def feed_watchdog(self, at: float) -> None:
+        """Feed the worker's watchdog, and repeat the current stage.
+
+        :param at: when the addresses' lease was about to be renewed, boot time in s.
+        """
+        self._send_stage(at)
+
+    def receive(self) -> list[events.Event] | None:
+        """Return the worker's messages as events; None when the process has gone."""
+        return _receive_events(self._link, self._parse_message)
+
+    def _send_stage(self, at: float) -> bool:
+        if self._link is None:
+            return False
+        request = SetStage(
+            stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter, released=self._released
+        )
+        return self._link.post(request, at)
+
+    def _parse_message(self, message: Json) -> list[events.Event]:
+        if message["event"] == "failed":
+            text, remedy = (str(message["error"][key]) for key in ("message", "remedy"))
+            self._record("service_failed", "warning", text, (remedy,) if remedy else ())
+        elif message["turn"] == self._turn and message["stage"] in (BEFORE_ACTIVE, BEFORE_PASSIVE):
+            return [events.ServicesReady(self._term, message["stage"] == BEFORE_PASSIVE)]
+        return []
+
+
+class ArbiterClient:
+    """A non-blocking client of the arbiter worker.
+
+    :param link: the process; None where there is no arbiter.
+    :param required: prefer an outage to two active gateways.
+    """
+
+    def __init__(self, link: WorkerLink | None, required: bool = False) -> None:
+        self.link = link
+        self.use = ArbiterUse.NONE if link is None else ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
+        self.answers: bool | None = None  #: whether it answered last; None: not known yet
+        self.text = ""  #: why not, in words
+        self.since = boot_time_s()  #: since when that is so, boot time in s
+
+    def fileno(self) -> int | None:
+        return self.link.fileno() if self.link else None
+
+    def ask(self, turn: int, cluster: str, node: str, timing: Timing) -> bool:
+        """Ask whether a gateway may serve; False if that cannot even be sent."""
+        ttl_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
+        key = f"/hsmx-cluster/{cluster}/active"
+        return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
+
+    def leave(self) -> None:
+        """Return the grant. If the message is lost, the grant expires."""
+        if self.link is not None:
+            self.link.post(ReleaseGrant())
+
+    def receive(self) -> list[events.Event] | None:
+        """Return the worker's messages as events; None when the process has gone."""
+        received = _receive_events(self.link, self._parse_message)
+        if received is None:
+            self.seen(None, Sentence("the arbiter client is restarting"))
+        return received
+
+    def seen(self, answers: bool | None, text: str) -> None:
+        """Record whether the arbiter is reachable."""
+        if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
+            self.since = boot_time_s()
+        self.answers = answers
+        self.text = text
+
+    def _parse_message(self, message: Json) -> list[events.Event]:
+        if message["event"] == "seen":
+            self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
+            return []
+        reply = ARBITER_REPLIES[message["word"]]
+        at = float(message["at"])
+        if not 0 <= at <= boot_time_s():  # a timestamp in the future would never expire
+            raise ValueError(at)
+        return [events.ArbiterAnswered(message["turn"], reply, at)]

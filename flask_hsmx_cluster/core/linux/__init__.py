@@ -1,0 +1,1 @@
+"""The Linux kernel's interfaces: netlink, packet sockets, nftables, the boot clock."""

@@ -1,0 +1,334 @@
+"""The address lease: shared addresses held with a kernel lifetime, in prebuilt netlink batches.
+
+If the agent dies, freezes or starves, the kernel drops the addresses within the lease. Measured: an address
+with a lifetime of 2 s is gone after 2.01 s. Routes through a shared network go with its address: an IPv4 route
+names it as its source, and the kernel removes it then; an IPv6 route has a lifetime of its own.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import socket
+import struct
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_interface
+from pathlib import Path
+
+from ...errors import NetworkError, cause_of_errno
+from ..i18n.sentence import Sentence
+from ..values import Interface
+from .netlink import (
+    NLM_F_CREATE,
+    NLM_F_REPLACE,
+    RTM_DELADDR,
+    RTM_DELROUTE,
+    RTM_NEWADDR,
+    RTM_NEWROUTE,
+    AddressMessage,
+    KernelAddress,
+    RequestSocket,
+    RouteMessage,
+    encode,
+)
+from .ports import Port, write_sysctl
+from .virtual_mac import switch_message
+
+#: The kernel identifies an address by its interface index and IP address.
+Key = tuple[int, str]
+#: Metric of shared routes: preferred to netplan's and NetworkManager's (100 and up), but not to routes without one (0).
+#: A distinct metric ensures that the machine's own routes are never replaced or deleted.
+ROUTE_METRIC = 50
+#: An otherwise unused routing protocol number (``ip route show proto 72``).
+ROUTE_PROTOCOL = 72
+#: Metric and protocol of a shared address's connected route. It backs up the kernel's route, which disappears with the
+#: port's own address or when routes are flushed.
+FALLBACK_METRIC = 4096
+FALLBACK_PROTOCOL = 74
+#: Aliases are split into this many groups, and each renewal covers one. That halves the cost of a thousand aliases, and
+#: a missed renewal still leaves a quarter of the lease.
+ALIAS_TURNS = 2
+_IFA_F_NODAD = 0x02
+_UNIQUE_LOCAL = IPv6Network("fc00::/7")
+_ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
+_NO_ROUTE = frozenset({errno.ESRCH, errno.ENODEV, errno.ENETUNREACH})
+#: Offset of IFA_LOCAL's value, after the message, address and attribute headers. IFA_ADDRESS follows.
+_LOCAL_AT = 16 + 8 + 4
+_MAIN_TABLE = 254
+_UNICAST = 1
+_SCOPE_LINK = 253
+
+
+@dataclass(frozen=True)
+class SharedAddress:
+    """A shared address on a local port, with the prefix length that it gets there.
+
+    :param index: interface index of the port, or of its macvlan.
+    :param switched: that device is up only while this gateway holds the address.
+    :param alias: aliases are renewed less often and announced last.
+    :param network: the connected network; None for host and link-local addresses.
+    :param preferred: the kernel may choose this IPv6 address as a source. The others are deprecated.
+    """
+
+    interface: Interface
+    port: str = field(compare=False)  # still equal after a port is renamed or an alias becomes a virtual IP
+    index: int
+    switched: bool = False
+    alias: bool = field(default=False, compare=False)
+    network: IPv4Network | IPv6Network | None = field(default=None, compare=False)
+    preferred: bool = field(default=False, compare=False)
+
+    @cached_property
+    def key(self) -> Key:
+        return self.index, str(self.interface.ip)
+
+
+@dataclass(frozen=True)
+class KernelRefusal:
+    """The kernel's reason for rejecting an address, and the number of consecutive rejections."""
+
+    why: str
+    times: int = 1
+
+
+@dataclass(frozen=True)
+class SharedRoute:
+    """A route that goes with a shared address.
+
+    :param via: the router; None for the shared address's own network.
+    :param source: the shared address in the router's network.
+    :param index: the device that has that network.
+    """
+
+    destination: IPv4Network | IPv6Network
+    via: IPv4Address | IPv6Address | None
+    source: IPv4Address | IPv6Address
+    index: int
+
+
+def place_on_port(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
+    """Return the address as it is configured on the port, or on the port's macvlan.
+
+    If the port has its own address in the subnet, the shared one is a /32 (/128): the connected route already exists
+    and does not depend on the lease. Link-local subnets are per device.
+    """
+    beside = device if device is not None and address.is_link_local else port
+    has_own = address.network in beside.own_networks
+    interface = ip_interface((address.ip, address.max_prefixlen)) if has_own else address
+    alone = address.is_link_local or address.network.prefixlen == address.max_prefixlen
+    network = None if alone else address.network
+    return SharedAddress(interface, port.name, (device or port).index, device is not None, alias, network)
+
+
+def choose_sources(addresses: Sequence[SharedAddress], ports: Mapping[str, Port]) -> list[SharedAddress]:
+    """Mark an IPv6 address as preferred if its port has no other address that can be the source instead.
+
+    The kernel would rather send from another port's address than from a deprecated one, and so would ``masquerade``.
+    """
+    sources = {
+        name: [own.interface for own in port.addresses if own.valid_s is None and _is_routed_ipv6(own.interface)]
+        for name, port in ports.items()
+    }
+    chosen = []
+    for address in addresses:
+        others = sources[address.port]
+        preferred = _is_routed_ipv6(address.interface) and not any(
+            _can_be_source_for(other, address) for other in others
+        )
+        if preferred:
+            others.append(address.interface)
+        chosen.append(replace(address, preferred=True) if preferred else address)
+    return chosen
+
+
+def _is_routed_ipv6(interface: Interface) -> bool:
+    return interface.version == 6 and not interface.is_link_local
+
+
+def _can_be_source_for(source: Interface, address: SharedAddress) -> bool:
+    """Return whether a source is in the address's network. For an alias, the same reach is enough."""
+    same_reach = (source.ip in _UNIQUE_LOCAL) == (address.interface.ip in _UNIQUE_LOCAL)
+    return address.interface.ip in source.network or (address.alias and same_reach)
+
+
+class AddressLease:
+    """Holds, renews and releases a fixed set of shared addresses, each in one batch, and their routes.
+
+    :param lease_s: kernel lifetime, whole s.
+    """
+
+    def __init__(
+        self,
+        requests: RequestSocket,
+        addresses: Sequence[SharedAddress],
+        lease_s: int,
+        routes: Sequence[SharedRoute] = (),
+    ) -> None:
+        self._requests = requests
+        #: Virtual IPs come first, so that they answer before the aliases.
+        self.addresses = sorted(addresses, key=lambda address: address.alias)
+        self.routes = list(routes)
+        self.keys = frozenset(address.key for address in self.addresses)
+        #: Addresses that the kernel rejected in the last attempt.
+        self.refused: dict[Key, KernelRefusal] = {}
+        #: The route error of the last attempt, or "".
+        self.route_problem = ""
+        self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
+        adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
+        deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
+        self._adding = {address.key: adding.build(address) for address in self.addresses}
+        self._switches = [switch_message(index, up=True) for index in self._switched]
+        aliases = [address.key for address in self.addresses if address.alias]
+        self._first = [address.key for address in self.addresses if not address.alias]
+        self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
+        self._routes = [_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
+        # In reverse order, or the kernel would promote each secondary address in turn.
+        self._release = [deleting.build(address) for address in reversed(self.addresses)]
+        self._release += [switch_message(index, up=False) for index in self._switched]
+        self._no_routes = [_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]
+        first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
+        #: The first address of each network.
+        self.networks = list(first.values())
+        fallbacks = {
+            address.key: SharedRoute(network, None, address.interface.ip, address.index)
+            for (_port, network), address in first.items()
+        }
+        self._fallbacks = {key: _route_message(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
+        self._no_routes += [_route_message(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
+        self._held = False
+        self._turn = 0
+
+    def hold(self) -> None:
+        """Add or renew all addresses with a full lease. A rejected address does not block the others.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        self._send(list(self._adding))
+        self._held = True
+
+    def renew(self) -> None:
+        """Renew the virtual IPs and one group of aliases, restoring any that have disappeared.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        if not self._held:
+            self.hold()
+            return
+        self._turn = (self._turn + 1) % ALIAS_TURNS
+        self._send(self._first + self._turns[self._turn])
+
+    def hold_for(self, lease_s: int) -> None:
+        """Add or renew all addresses once with a different lifetime.
+
+        :raises NetworkError: the kernel refused every one.
+        """
+        AddressLease(self._requests, self.addresses, lease_s, self.routes).hold()
+
+    def release(self) -> None:
+        """Delete all addresses and routes, ignoring missing ones.
+
+        :raises NetworkError: the kernel refused.
+        """
+        self._held = False
+        self.refused.clear()
+        self._requests.transact(self._no_routes, _NO_ROUTE)
+        self._requests.transact(self._release, _ABSENT)
+
+    def remove(self, copies: Sequence[KernelAddress]) -> None:
+        """Delete addresses that the kernel has listed, keeping their secondaries.
+
+        :raises NetworkError: the kernel refused.
+        """
+        for device in {copy.device for copy in copies} - {address.index for address in self.addresses}:
+            with contextlib.suppress(OSError):  # the device has gone
+                write_sysctl(Path("ipv4/conf", socket.if_indextoname(device), "promote_secondaries"), "1")
+        deleting = _AddressMessageBuilder(0, RTM_DELADDR)
+        batch = [deleting.build(SharedAddress(ip_interface(str(copy)), "", copy.device), copy.peer) for copy in copies]
+        self._requests.transact(batch[::-1], _ABSENT)
+
+    def _send(self, keys: list[Key]) -> None:
+        # A device that is down accepts addresses but does not answer for them.
+        down = {self._switched[position]: number for position, number in self._requests.attempt(self._switches).items()}
+        fallbacks = [self._fallbacks[key] for key in keys if key in self._fallbacks]
+        answers = self._requests.attempt([self._adding[key] for key in keys] + fallbacks)
+        refusals = {key: down.get(key[0]) or answers.get(position, 0) for position, key in enumerate(keys)}
+        for key, number in refusals.items():
+            before = self.refused.pop(key, None)
+            if number not in (0, errno.ENODEV):  # a missing port is reported separately
+                self.refused[key] = KernelRefusal(cause_of_errno(number), before.times + 1 if before else 1)
+        if refusals and all(refusals.values()):
+            raise NetworkError(
+                Sentence("The kernel rejected every address: %(why)s", why=cause_of_errno(max(refusals.values()))),
+                Sentence("Check that the agent has CAP_NET_ADMIN and that the interfaces exist."),
+            )
+        try:  # a rejected route must not fail the addresses
+            refused = self._requests.transact(self._routes, _NO_ROUTE)
+            self.route_problem = (
+                Sentence("%(refused)s of %(all)s cannot reach their router", refused=refused, all=len(self._routes))
+                if refused
+                else ""
+            )
+        except NetworkError as error:
+            self.route_problem = error.message
+
+
+class _AddressMessageBuilder:
+    """Builds address messages from one template per device, because pyroute2 takes 0.3 ms for each message."""
+
+    def __init__(self, lease_s: int, kind: int) -> None:
+        self._lease_s = lease_s
+        self._kind = kind
+        self._known: dict[tuple[int, int, int, bool], bytearray] = {}
+
+    def build(self, address: SharedAddress, peer: str = "") -> bytearray:
+        """Return a new message for an address, optionally with a point-to-point peer."""
+        interface = address.interface
+        key = (interface.version, interface.network.prefixlen, address.index, address.preferred)
+        if key not in self._known:
+            self._known[key] = _address_message(address, self._lease_s, self._kind)
+        message = bytearray(self._known[key])
+        packed = interface.ip.packed
+        other = ip_address(peer).packed if peer else packed
+        for at, end in ((_LOCAL_AT, packed), (_LOCAL_AT + len(packed) + 4, other)):
+            message[at : at + len(end)] = end
+        return message
+
+
+def _address_message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
+    message = AddressMessage()
+    interface = address.interface
+    message["family"] = socket.AF_INET if interface.version == 4 else socket.AF_INET6
+    message["prefixlen"] = interface.network.prefixlen
+    message["index"] = address.index
+    text = str(interface.ip)
+    preferred = lease_s if interface.version == 4 or address.preferred else 0
+    message["attrs"] = [("IFA_LOCAL", text), ("IFA_ADDRESS", text)]
+    if kind == RTM_NEWADDR:
+        message["attrs"].append(
+            ("IFA_CACHEINFO", {"ifa_preferred": preferred, "ifa_valid": lease_s, "cstamp": 0, "tstamp": 0})
+        )
+        if interface.version == 6:
+            message["attrs"].append(("IFA_FLAGS", _IFA_F_NODAD))
+    return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
+
+
+def _route_message(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
+    message = RouteMessage()
+    message["family"] = socket.AF_INET if route.destination.version == 4 else socket.AF_INET6
+    message["dst_len"] = route.destination.prefixlen
+    message["table"] = _MAIN_TABLE
+    message["proto"] = ROUTE_PROTOCOL if route.via else FALLBACK_PROTOCOL
+    message["scope"] = 0 if route.via else _SCOPE_LINK
+    message["type"] = _UNICAST
+    message["attrs"] = [("RTA_OIF", route.index), ("RTA_PRIORITY", ROUTE_METRIC if route.via else FALLBACK_METRIC)]
+    if route.via:
+        message["attrs"].append(("RTA_GATEWAY", str(route.via)))
+    if route.destination.prefixlen:
+        message["attrs"].append(("RTA_DST", str(route.destination.network_address)))
+    if kind == RTM_NEWROUTE:
+        message["attrs"].append(("RTA_PREFSRC", str(route.source)))
+        if route.destination.version == 6:
+            message["attrs"].append(("RTA_EXPIRES", struct.pack("=I", lease_s)))
+    return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWROUTE else 0)

@@ -1,0 +1,151 @@
+"""Runs ``nft``: replaces and removes our own tables, and lists the rule set."""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from pathlib import Path
+from typing import Any
+
+from ...errors import ClusterError, cause_of
+from ..i18n.sentence import Sentence
+from ..values import Address
+
+#: Timeout of ``nft`` and ``ip``, which normally take milliseconds.
+_TIMEOUT_S = 5.0
+#: The Debian package of each program.
+_PACKAGES = {"nft": "nftables", "ip": "iproute2"}
+#: Lifetime of a permanent address.
+_FOREVER = 2**32 - 1
+_PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
+
+
+class ToolFailed(ClusterError):
+    """A required program is missing or has failed."""
+
+    code = "tool"
+
+
+def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
+    """Run a program and return its output.
+
+    :raises ToolFailed: it is not installed, refused, or took too long.
+    """
+    try:
+        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, errors="replace", timeout=timeout_s)
+    except FileNotFoundError:
+        name = Path(argv[0]).name
+        raise ToolFailed(
+            Sentence("%(name)s is not installed.", name=name),
+            Sentence("Install it (Debian: %(packages)s).", packages=_PACKAGES.get(name, name)),
+        ) from None
+    except subprocess.TimeoutExpired:
+        raise ToolFailed(
+            Sentence("%(argv)s did not finish within %(seconds)s s.", argv=argv[0], seconds=f"{timeout_s:g}")
+        ) from None
+    except OSError as error:
+        raise ToolFailed(Sentence("%(argv)s cannot be run: %(why)s.", argv=argv[0], why=cause_of(error))) from None
+    if done.returncode:
+        why = (done.stderr.strip() or done.stdout.strip() or f"exit status {done.returncode}").splitlines()[0]
+        raise ToolFailed(Sentence("%(argv)s: %(why)s", argv=argv[0], why=why[:200]))
+    return done.stdout
+
+
+def replacement(name: str, body: str) -> str:
+    """Return a script that replaces an ``inet`` table in one transaction.
+
+    :param body: its chains; empty: the table is removed.
+    """
+    table = f"table inet {name}"
+    # Declared first, so that there is always one to delete.
+    return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
+
+
+def replace_table(name: str, body: str) -> None:
+    """Replace or remove a table (see :func:`replacement`).
+
+    :raises ToolFailed: the kernel refused; nothing has changed.
+    """
+    run("nft", "-f", "-", stdin=replacement(name, body))
+
+
+def listed(name: str) -> str:
+    """Return the listing of an ``inet`` table; empty if it does not exist.
+
+    :raises ToolFailed: it cannot be read.
+    """
+    tables = run("nft", "list", "tables", "inet").split("\n")
+    return run("nft", "list", "table", "inet", name) if f"table inet {name}" in tables else ""
+
+
+def ruleset() -> Any:
+    """Return the parsed output of ``nft -j list ruleset``.
+
+    :raises ToolFailed: they cannot be read.
+    """
+    try:
+        return json.loads(run("nft", "-j", "list", "ruleset") or "{}", strict=False)
+    except (ValueError, RecursionError):
+        raise ToolFailed(
+            Sentence("The firewall rules printed by nft cannot be parsed."), Sentence("Update nft (Debian: nftables).")
+        ) from None
+
+
+def checked_address(text: object) -> Address:
+    """Parse an IP address, so that it is safe to write into a configuration.
+
+    :raises ToolFailed: it is invalid.
+    """
+    try:
+        if not isinstance(text, str) or "%" in text:  # a zone id may contain any text
+            raise ValueError
+        return ip_address(text)
+    except ValueError:
+        raise ToolFailed(
+            Sentence("%(text)s is not an IP address.", text=f"{text!r:.60}"),
+            Sentence("Correct the cluster's settings."),
+        ) from None
+
+
+def checked_port(name: object) -> str:
+    """Validate an interface name, so that it is safe to write into a configuration.
+
+    :raises ToolFailed: it is invalid.
+    """
+    if not isinstance(name, str) or not _PORT.fullmatch(name):
+        raise ToolFailed(
+            Sentence("%(name)s is not a valid interface name.", name=f"{name!r:.60}"),
+            Sentence("Rename the interface. Use only letters, digits, dots, hyphens and underscores."),
+        )
+    return name
+
+
+def own_addresses() -> list[Address]:
+    """Return this machine's permanent addresses, which excludes the shared ones."""
+    output = run("ip", "-json", "address", "show") or "[]"
+    try:
+        ports = json.loads(output, strict=False)  # interface names may contain control characters
+        return [
+            ip_address(address["local"])
+            for port in ports
+            for address in port.get("addr_info", ())
+            if "local" in address and address.get("valid_life_time") == _FOREVER
+        ]
+    except ValueError:
+        raise ToolFailed(
+            Sentence("The addresses printed by `ip` cannot be parsed."),
+            Sentence("Check whether an interface name contains unusual characters."),
+        ) from None
+
+
+def matching(keyword: str, addresses: list[Address]) -> list[str]:
+    """Return one ``saddr`` or ``daddr`` match for each address family."""
+    families = {"ip": IPv4Address, "ip6": IPv6Address}
+    by_family = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}
+    return [
+        f"{family} {keyword} {{ {', '.join(sorted(set(members)))} }}"
+        for family, members in by_family.items()
+        if members
+    ]

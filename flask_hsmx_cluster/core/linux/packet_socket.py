@@ -1,0 +1,188 @@
+"""One packet socket per virtual-IP port, for ARP, neighbour discovery and Ethernet heartbeats."""
+
+from __future__ import annotations
+
+import errno
+import socket
+import struct
+from dataclasses import dataclass
+
+from ...errors import NetworkError, cause_of
+from ..i18n.sentence import Sentence
+from .bpf import attach_filter
+from .inbox import Inbox
+
+#: IEEE 802 local experimental EtherType 1.
+ETHERTYPE_HEARTBEAT = 0x88B5
+#: Locally administered multicast group of Ethernet heartbeats: until the peer's MAC is known, and for clones.
+GROUP_MAC = bytes.fromhex("0348534d5801")
+_ALL_NODES_MAC = bytes.fromhex("333300000001")
+_ETH_P_ALL = 0x0003
+_ETH_ARP = b"\x08\x06"
+_ETH_IPV6 = b"\x86\xdd"
+_ETH_HEARTBEAT = ETHERTYPE_HEARTBEAT.to_bytes(2, "big")
+_SOL_PACKET = 263
+_PACKET_ADD_MEMBERSHIP = 1
+_PACKET_IGNORE_OUTGOING = 23
+_PACKET_MR_MULTICAST = 0
+_SKF_AD_VLAN_TAG = 0xFFFFF02C
+_SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF030
+#: Frames read from a port per loop iteration. A flood must not starve the lease renewal.
+FRAMES_PER_TURN = 64
+
+#: Classic BPF that accepts only ARP, Ethernet heartbeats, neighbour solicitations and advertisements. The kernel also
+#: delivers the frames of every VLAN on the cable, with their 802.1Q or 802.1ad tag stripped. These belong to other
+#: networks and are dropped.
+_FILTER = (
+    (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),  # first: on a VLAN's own port, older kernels leave the tag's value behind
+    (0x15, 2, 0, 0),  # untagged: go on with the EtherType
+    (0x20, 0, 0, _SKF_AD_VLAN_TAG),
+    (0x45, 10, 0, 0x0FFF),  # any VLAN but 0, which only carries a priority: drop
+    (0x28, 0, 0, 12),  # load EtherType
+    (0x15, 7, 0, 0x0806),  # ARP: accept
+    (0x15, 6, 0, ETHERTYPE_HEARTBEAT),  # accept
+    (0x15, 0, 6, 0x86DD),  # not IPv6: drop
+    (0x30, 0, 0, 20),  # load next header
+    (0x15, 0, 4, 58),  # not ICMPv6: drop
+    (0x30, 0, 0, 54),  # load ICMPv6 type
+    (0x15, 1, 0, 135),  # solicitation: accept
+    (0x15, 0, 1, 136),  # not an advertisement: drop
+    (0x06, 0, 0, 0xFFFF),  # accept
+    (0x06, 0, 0, 0),  # drop
+)
+
+
+@dataclass(frozen=True, slots=True)
+class AddressClaim:
+    """A frame in which ``mac`` uses ``address`` as its own."""
+
+    mac: bytes
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
+class OtherFrame:
+    """Any other frame of neighbour traffic; shows that ``mac`` is there."""
+
+    mac: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class HeartbeatFrame:
+    """An Ethernet heartbeat; ``payload`` is not yet authenticated."""
+
+    mac: bytes
+    payload: bytes
+
+
+Frame = AddressClaim | OtherFrame | HeartbeatFrame
+
+
+class FrameSender:
+    """A send-only socket for all ports.
+
+    :raises NetworkError: CAP_NET_RAW is missing.
+    """
+
+    def __init__(self) -> None:
+        try:
+            self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+        except OSError as error:
+            raise NetworkError(
+                Sentence("A packet socket cannot be opened: %(why)s", why=cause_of(error)),
+                Sentence("The agent needs CAP_NET_RAW."),
+            ) from error
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def send(self, port: str, frame: bytes) -> bool:
+        """Send a frame; False if the queue is full. A port that is missing or down counts as success."""
+        try:
+            self._socket.sendto(frame, (port, 0))
+        except OSError as error:
+            return error.errno not in (errno.ENOBUFS, errno.EAGAIN)
+        return True
+
+
+class PortSocket:
+    """The packet socket of one port.
+
+    :raises NetworkError: the port is not there, or CAP_NET_RAW is missing.
+    """
+
+    def __init__(self, port: str, index: int, mac: bytes) -> None:
+        self.port = port
+        self.index = index
+        self.mac = mac
+        try:
+            self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+            try:
+                attach_filter(self._socket, _FILTER)
+                self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
+                for group in (GROUP_MAC, _ALL_NODES_MAC):
+                    self._socket.setsockopt(
+                        _SOL_PACKET,
+                        _PACKET_ADD_MEMBERSHIP,
+                        struct.pack("=iHH8s", index, _PACKET_MR_MULTICAST, 6, group + b"\0\0"),
+                    )
+                self._socket.bind((port, _ETH_P_ALL))
+            except OSError:
+                self._socket.close()
+                raise
+        except OSError as error:
+            raise NetworkError(
+                Sentence("Interface %(port)s cannot be opened for ARP: %(why)s", port=port, why=cause_of(error)),
+                Sentence("Check that the agent has CAP_NET_RAW and that the interface exists."),
+            ) from error
+        self._inbox = Inbox(self._socket)
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def send(self, frame: bytes) -> bool:
+        """Send a frame; False if the port is down or its queue is full."""
+        try:
+            self._socket.send(frame)
+        except OSError:
+            return False
+        return True
+
+    def send_heartbeat(self, payload: bytes, to: bytes | None) -> bool:
+        """Send an Ethernet heartbeat to a MAC, or to the group."""
+        return self.send(
+            b"".join((to or GROUP_MAC, self.mac, _ETH_HEARTBEAT, len(payload).to_bytes(2, "big"), payload))
+        )
+
+    def receive(self) -> list[Frame]:
+        """Return the frames that have arrived, at most :data:`FRAMES_PER_TURN`; malformed ones are left out."""
+        frames: list[Frame] = []
+        for data in self._inbox.take(FRAMES_PER_TURN):
+            frame = parse(data)
+            # A clone may share our MAC. Only the signed payload distinguishes its heartbeats from ours.
+            if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
+                frames.append(frame)
+        return frames
+
+
+def parse(data: bytes) -> Frame | None:
+    """Parse a frame; None if it is malformed or irrelevant."""
+    source = data[6:12]
+    ethertype = data[12:14]
+    if ethertype == _ETH_HEARTBEAT and len(data) >= 16:
+        length = int.from_bytes(data[14:16], "big")
+        return HeartbeatFrame(source, data[16 : 16 + length]) if 0 < length <= len(data) - 16 else None
+    if ethertype == _ETH_ARP and len(data) >= 42 and data[14:20] == b"\x00\x01\x08\x00\x06\x04":
+        sender_mac = data[22:28]
+        sender_ip = data[28:32]
+        if sender_ip == b"\0\0\0\0" or sender_mac != source:
+            return OtherFrame(source)
+        return AddressClaim(source, socket.inet_ntoa(sender_ip))
+    if ethertype == _ETH_IPV6 and len(data) >= 78 and data[20] == 58:
+        if data[54] == 136 and data[21] == 255:  # a routed packet lacks its sender's MAC (RFC 4861)
+            return AddressClaim(source, socket.inet_ntop(socket.AF_INET6, data[62:78]))
+        return OtherFrame(source)
+    return None

@@ -1,0 +1,109 @@
+"""A virtual MAC for shared addresses: a macvlan on the port, up on the active only, with one MAC on both gateways.
+
+For networks whose equipment ignores, suppresses or punishes announcements: a failover then changes no neighbour's
+cache, only the switches' tables, which every frame updates (RFC 5798, section 7.3, does the same).
+"""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+
+from ...errors import NetworkError
+from ..i18n.sentence import Sentence
+from .netlink import NLM_F_CREATE, NLM_F_EXCL, RTM_DELLINK, RTM_NEWLINK, LinkMessage, RequestSocket, encode
+from .ports import Port, prepare_port, read_ports, read_sysctl, write_sysctl
+
+_IFF_UP = 0x1
+_MAX_NAME = 15
+_PREFIX = "vm-"
+#: Further sysctls of the macvlan, as IP version, name and value.
+DEVICE_SYSCTLS = (
+    (4, "rp_filter", "2"),  # replies leave through the parent port, so strict filtering would drop incoming packets
+    (6, "addr_gen_mode", "1"),  # an automatic link-local address would send from the shared MAC
+)
+
+
+def virtual_mac(cluster_id: str, port: str) -> str:
+    """Derive a port's locally administered MAC, which is the same on both gateways."""
+    digest = hashlib.sha256(f"{cluster_id} {port}".encode()).digest()
+    return bytes([0x02, *digest[:5]]).hex(":")
+
+
+def device_name(port: str) -> str:
+    """Return the name of a port's macvlan."""
+    name = f"{_PREFIX}{port}"
+    if len(name) <= _MAX_NAME:
+        return name
+    return f"{_PREFIX}{hashlib.sha256(port.encode()).hexdigest()[: _MAX_NAME - len(_PREFIX)]}"
+
+
+def is_virtual(port: Port) -> bool:
+    """Return whether this is one of our macvlans, which users cannot select."""
+    return port.kind == "macvlan" and port.name.startswith(_PREFIX)
+
+
+def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
+    """Return a port's macvlan. If it is missing or has another MAC, create it in the down state.
+
+    :raises NetworkError: the kernel refused.
+    """
+    name = device_name(parent.name)
+    device = _find(requests, name)
+    if device is not None and device.mac != mac:
+        remove_device(requests, device)
+        device = None
+    if device is None:
+        message = LinkMessage()
+        message["attrs"] = [
+            ("IFLA_IFNAME", name),
+            ("IFLA_LINK", parent.index),
+            ("IFLA_ADDRESS", mac),
+            (
+                "IFLA_LINKINFO",
+                {
+                    "attrs": [
+                        ("IFLA_INFO_KIND", "macvlan"),
+                        ("IFLA_INFO_DATA", {"attrs": [("IFLA_MACVLAN_MODE", "bridge")]}),
+                    ]
+                },
+            ),
+        ]
+        requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
+        device = _find(requests, name)
+    if device is None:
+        raise NetworkError(
+            Sentence("The kernel did not create the device for the virtual MAC on %(name)s.", name=parent.name),
+            Sentence("Check that the kernel supports macvlan."),
+        )
+    prepare_port(name)
+    for version, key, value in DEVICE_SYSCTLS:
+        path = f"ipv{version}/conf/{name}/{key}"
+        if read_sysctl(path) is not None:  # the kernel may lack IPv6
+            write_sysctl(path, value)
+    return device
+
+
+def remove_device(requests: RequestSocket, device: Port) -> None:
+    """Remove a device created by :func:`ensure_device`, if it still exists.
+
+    :raises NetworkError: the kernel refused, or the device is not ours.
+    """
+    if not is_virtual(device):
+        raise NetworkError(Sentence("%(name)s is not a virtual MAC device.", name=device.name))
+    message = LinkMessage()
+    message["index"] = device.index
+    requests.transact([encode(message, RTM_DELLINK, 0)], frozenset({errno.ENODEV}))
+
+
+def switch_message(index: int, up: bool) -> bytearray:
+    """Return the prebuilt message that brings a device up or down."""
+    message = LinkMessage()
+    message["index"] = index
+    message["flags"] = _IFF_UP if up else 0
+    message["change"] = _IFF_UP
+    return encode(message, RTM_NEWLINK, 0)
+
+
+def _find(requests: RequestSocket, name: str) -> Port | None:
+    return next((port for port in read_ports(requests) if port.name == name), None)

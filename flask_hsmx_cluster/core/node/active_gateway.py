@@ -1,0 +1,79 @@
+"""Which gateway is active, since when and why. Heartbeats carry only the role, so the passive gateway asks for more."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import NamedTuple
+
+from ...errors import ClusterError
+from ..health.snapshot import Snapshot
+from ..health.status import ActiveStatus, NodeStatus, PeerStatus
+from ..linux.clock import boot_time_s
+from ..rpc.dispatch import handles
+from . import api
+from .peer import PeerRPC
+
+#: A reply is used for this long, s.
+MAX_REPLY_AGE_S = 60.0
+RETRY_INTERVAL_S = 10.0
+#: How long the status waits for the first reply of a term, s.
+FIRST_REPLY_TIMEOUT_S = 0.25
+
+
+class _TermInfo(NamedTuple):
+    """What is known about one term of one gateway. Times are boot time in s."""
+
+    term: tuple[str, int] | None = None
+    refresh_at: float = 0.0
+    since: float | None = None
+    why: str = ""
+
+
+class ActiveGateway:
+    """Describes the active gateway. It asks only while somebody reads the status, so an idle agent does nothing.
+
+    :param snapshot: returns the heartbeat's part of the status.
+    """
+
+    def __init__(self, rpc: PeerRPC, snapshot: Callable[[], Snapshot]) -> None:
+        self._rpc = rpc
+        self._snapshot = snapshot
+        self._lock = threading.Lock()
+        self._cached = _TermInfo()
+
+    def status(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
+        """Return the key ``active`` of the status. ``since_s`` is None while the other gateway has not answered."""
+        if node["role"] == "active":
+            return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
+        if peer is None or peer["role"] != "active":
+            return None
+        info = self._get_term_info((peer["id"], peer["term"])) if peer.get("term") else _TermInfo()
+        since_s = None if info.since is None else round(boot_time_s() - info.since, 1)
+        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": info.why}
+
+    def _get_term_info(self, term: tuple[str, int]) -> _TermInfo:
+        with self._lock:
+            info = self._cached if self._cached.term == term else _TermInfo(term)
+            if boot_time_s() < info.refresh_at:
+                return info
+            self._cached = info._replace(refresh_at=boot_time_s() + RETRY_INTERVAL_S)
+        thread = threading.Thread(target=self._fetch_term_info, args=(term,), name="active gateway", daemon=True)
+        thread.start()
+        if not info.refresh_at:
+            thread.join(FIRST_REPLY_TIMEOUT_S)
+        return latest if (latest := self._cached).term == term else info
+
+    def _fetch_term_info(self, term: tuple[str, int]) -> None:
+        with suppress(ClusterError):  # it is unreachable, or version 0.1.0
+            reply = self._rpc.send(api.GetActiveTerm())
+            now = boot_time_s()
+            with self._lock:
+                if self._cached.term == term and reply.term == term[1]:
+                    self._cached = _TermInfo(term, now + MAX_REPLY_AGE_S, now - reply.since_s, reply.why)
+
+    @handles(api.GetActiveTerm)
+    def get_active_term(self) -> api.ActiveTerm:
+        node = self._snapshot()["node"]
+        return api.ActiveTerm(node["term"] if node["role"] == "active" else 0, node["since_s"], node["why"])

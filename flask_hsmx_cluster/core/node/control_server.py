@@ -1,0 +1,320 @@
+"""The server of the control socket: authenticates callers, validates requests and limits their rate.
+
+The kernel identifies each caller (``SO_PEERCRED``). Arguments are checked against their declaration.
+Every size and number has a bound. No verb accepts raw SQL, paths or commands.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import logging
+import os
+import socket
+import struct
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from enum import Enum, auto
+from pathlib import Path
+from typing import Any
+
+from ...errors import ClusterError, ConfigError, NotAllowed, RequestRefused
+from ..agent_config import AgentConfig
+from ..heartbeat.selector import LoopEnded
+from ..i18n.sentence import Sentence, with_keys
+from ..linux.clock import boot_time_s
+from ..rpc import user
+from ..rpc.client import MAX_LINE, SEE_LOG, read_json
+from ..rpc.dispatch import Dispatcher
+from ..rpc.request import VERBS, ControlRequest
+
+log = logging.getLogger(__name__)
+
+#: Time for a caller to send its request, s.
+READ_TIMEOUT_S = 2.0
+#: A caller whose request takes longer than this to arrive counts as slow, s.
+FAST_READ_TIMEOUT_S = 0.02
+#: Slow callers per user id; further slow callers of that user are refused at once.
+MAX_SLOW_CALLERS = 4
+WRITE_TIMEOUT_S = 5.0
+DRAIN_TIMEOUT_S = 0.5
+#: The listen backlog.
+MAX_WAITING = 64
+#: Concurrent requests.
+MAX_CONCURRENT = 12
+#: Of these, relayed messages from the network: a flood must not lock out the operator.
+MAX_RELAYED = 4
+#: Of these, requests that may wait long for the peer or a database: fewer than the peer's MAX_RELAYED.
+MAX_SLOW_REQUESTS = 3
+#: Token bucket per user id and source: requests per second, and burst size.
+RATE_PER_S = 50.0
+BURST = 100.0
+_MODE = 0o660
+_CREDENTIALS = struct.Struct("=iII")
+
+
+class ControlServer:
+    """Listens on the control socket, one thread per request.
+
+    :param dispatcher: has the handlers.
+    :param is_peer_address: whether an address is one of the peer's.
+    :param clock: the time source for rate limits, s.
+    """
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        dispatcher: Dispatcher[ControlRequest[Any]],
+        is_peer_address: Callable[[str], bool] = lambda address: False,
+        clock: Callable[[], float] = boot_time_s,
+    ) -> None:
+        self._path = Path(config.control_socket)
+        self._allowed = {0, os.getuid(), *config.allowed_uids}
+        self._dispatcher = dispatcher
+        self._is_peer_address = is_peer_address
+        self._free_slots = threading.BoundedSemaphore(MAX_CONCURRENT)
+        self._slow_callers = {uid: threading.BoundedSemaphore(MAX_SLOW_CALLERS) for uid in self._allowed}
+        self._relays = threading.BoundedSemaphore(MAX_RELAYED)
+        self._slow_requests = threading.BoundedSemaphore(MAX_SLOW_REQUESTS)
+        self._clock = clock
+        self._buckets = {(uid, source): _TokenBucket(clock()) for uid in self._allowed for source in _Source}
+        self._listener: socket.socket | None = None
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._accept, name="control socket", daemon=True)
+
+    def start(self) -> None:
+        """Create the socket and start serving.
+
+        :raises ConfigError: it cannot be created, or another agent answers there.
+        """
+        self._refuse_second_agent()
+        listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+        try:
+            self._path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
+            fresh = self._path.with_name(".new")  # nobody connects before mode and group are right
+            fresh.unlink(missing_ok=True)
+            listener.bind(str(fresh))
+            with suppress(PermissionError):  # not a member of that group: the socket keeps our own
+                os.chown(fresh, -1, fresh.parent.stat().st_gid)
+            fresh.chmod(_MODE)
+            listener.listen(MAX_WAITING)
+            fresh.replace(self._path)
+        except OSError as error:
+            listener.close()
+            raise ConfigError(
+                f"The control socket {self._path} cannot be created: {error.strerror}.",
+                "See HSMX_CLUSTER_CONTROL_SOCKET and HSMX_CLUSTER_STATE_DIR.",
+            ) from None
+        self._listener = listener
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Stop listening. Requests in progress run to their end."""
+        if self._listener is None:
+            return
+        self._stopping.set()
+        with suppress(OSError):
+            self._path.unlink()
+        with suppress(OSError):
+            self._listener.shutdown(socket.SHUT_RDWR)  # wakes the thread in accept()
+        self._thread.join(READ_TIMEOUT_S)
+        self._listener.close()
+        self._listener = None
+
+    def _refuse_second_agent(self) -> None:
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+                probe.connect(str(self._path))
+        except OSError:
+            return  # no agent listens; a stale socket is replaced
+        raise ConfigError(f"Another agent answers on {self._path}.", "Only one agent may run on a gateway.")
+
+    def _accept(self) -> None:
+        listener = self._listener
+        while listener is not None and not self._stopping.is_set():
+            # Further callers wait in the listen backlog, which is bounded too.
+            if not self._free_slots.acquire(timeout=0.2):
+                continue
+            try:
+                connection, _ = listener.accept()
+            except OSError as error:
+                self._free_slots.release()
+                if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
+                    return  # stopped
+                time.sleep(0.1)
+                continue
+            threading.Thread(target=self._serve, args=(connection,), name="control request", daemon=True).start()
+
+    def _serve(self, connection: socket.socket) -> None:
+        try:
+            with connection:
+                answer = self._answer(connection)
+                _send(connection, answer)
+                _drain(connection)
+        except LoopEnded:
+            pass  # no answer, as if the agent had exited: callers of version 0.1 then wait for the next agent, too
+        except OSError as error:
+            log.debug("A caller of the control socket has gone: %s", error)
+        finally:
+            self._free_slots.release()
+
+    def _answer(self, connection: socket.socket) -> Mapping[str, object]:
+        """Return the answer to the connection's request. Raises only if the connection or the heartbeat loop ends."""
+        try:
+            uid = _uid_of(connection)
+            if uid not in self._allowed:
+                raise NotAllowed(
+                    Sentence("User id %(uid)s may not use the control socket.", uid=uid),
+                    Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."),
+                )
+            verb, arguments, name = _parse(_read_line(connection, self._slow_callers[uid]))
+            request = self._dispatcher.read(verb, arguments)
+            if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
+                raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
+            with user.acting(name):
+                return {"ok": True, "result": self._dispatch(request) or {}}
+        except LoopEnded:
+            raise
+        except ClusterError as error:
+            return {"ok": False, "error": error.as_dict()}
+
+    def _source_of(self, verb: str, arguments: dict[str, Any]) -> _Source:
+        if not VERBS[verb].relayed:
+            return _Source.OPERATOR
+        return _Source.PEER if self._is_peer_address(arguments.get("address", "")) else _Source.NETWORK
+
+    def _dispatch(self, request: ControlRequest[object]) -> object:
+        verb = request.wire_name
+        bound: threading.Semaphore | None = None
+        if VERBS[verb].relayed:
+            bound = self._relays
+            what = Sentence("Too many messages are arriving from the network.")
+        elif VERBS[verb].patient:
+            bound = self._slow_requests
+            what = Sentence("Too many requests are waiting for the other gateway or the database.")
+        if bound is not None and not bound.acquire(blocking=False):
+            raise RequestRefused(what, Sentence("Try again in a second."))
+        try:
+            return self._dispatcher.dispatch(request)
+        except ClusterError:
+            raise
+        except Exception:
+            log.exception("The verb %s failed", verb)
+            raise RequestRefused(Sentence("The request failed in the agent."), SEE_LOG) from None
+        finally:
+            if bound is not None:
+                bound.release()
+
+
+class _Source(Enum):
+    """The origin of a request. Each has its own rate limit, so that a flood on the public endpoints locks out neither
+    the operator nor the peer."""
+
+    OPERATOR = auto()
+    PEER = auto()
+    NETWORK = auto()
+
+
+class _TokenBucket:
+    """A token bucket."""
+
+    def __init__(self, now: float) -> None:
+        self._tokens = BURST
+        self._at = now
+        self._lock = threading.Lock()
+
+    def take(self, now: float) -> bool:
+        """Take a token; False if there is none."""
+        with self._lock:
+            self._tokens = min(BURST, self._tokens + (now - self._at) * RATE_PER_S)
+            self._at = now
+            if self._tokens < 1:
+                return False
+            self._tokens -= 1
+            return True
+
+
+def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
+    """Return the verb and the unchecked arguments of a request, and the user that it names.
+
+    :raises RequestRefused: it is malformed.
+    """
+    try:
+        data = read_json(line)
+        verb = data["verb"]
+        arguments = data.get("arguments", {})
+    except (ValueError, KeyError, TypeError, AttributeError):
+        raise RequestRefused(Sentence("The request is not a line of JSON with a verb.")) from None
+    if not isinstance(verb, str) or verb not in VERBS or not isinstance(arguments, dict):
+        raise RequestRefused(Sentence("There is no verb %(verb)s.", verb=f"{verb!r:.40}"))
+    return verb, arguments, data.get("user")
+
+
+def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
+    """Return the caller's line.
+
+    :param slow: limits this user's slow callers.
+    :raises RequestRefused: it is too long, cut off, or late.
+    """
+    line = bytearray()
+    if _continue_line(connection, line, FAST_READ_TIMEOUT_S):
+        return bytes(line)
+    if not slow.acquire(blocking=False):
+        connection.shutdown(socket.SHUT_RD)  # nothing more is read, so nothing is waited for
+        raise RequestRefused(
+            Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
+        )
+    try:
+        if _continue_line(connection, line, READ_TIMEOUT_S):
+            return bytes(line)
+    finally:
+        slow.release()
+    raise RequestRefused(Sentence("The request did not arrive in time."))
+
+
+def _continue_line(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
+    """Continue reading; return False if the line is incomplete at the timeout."""
+    deadline = time.monotonic() + timeout_s
+    while not line.endswith(b"\n"):
+        left_s = deadline - time.monotonic()
+        if left_s <= 0:
+            return False
+        connection.settimeout(left_s)
+        try:
+            chunk = connection.recv(65536)
+        except TimeoutError:
+            return False
+        if not chunk:
+            raise RequestRefused(Sentence("The request was cut off."))
+        line += chunk
+        if len(line) > MAX_LINE:
+            raise RequestRefused(Sentence("The request is too long."))
+    return True
+
+
+def _uid_of(connection: socket.socket) -> int:
+    raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    _pid, uid, _gid = _CREDENTIALS.unpack(raw)
+    return int(uid)
+
+
+def _send(connection: socket.socket, answer: Mapping[str, object]) -> None:
+    line = json.dumps(with_keys(answer)).encode() + b"\n"
+    if len(line) > MAX_LINE:  # its caller would read no further
+        error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))
+        log.error("An answer of %d bytes was not sent", len(line))
+        line = json.dumps({"ok": False, "error": error.as_dict()}).encode() + b"\n"
+    connection.settimeout(WRITE_TIMEOUT_S)
+    connection.sendall(line)
+
+
+def _drain(connection: socket.socket) -> None:
+    """Discard unread input briefly: closing with unread data resets the connection, and the caller loses the answer."""
+    connection.shutdown(socket.SHUT_WR)
+    deadline = time.monotonic() + DRAIN_TIMEOUT_S
+    while (left_s := deadline - time.monotonic()) > 0:
+        connection.settimeout(left_s)
+        if not connection.recv(65536):
+            return

@@ -1,0 +1,120 @@
+"""Health checks of this machine, apart from what the network shows: disk space, and the host's database."""
+
+from __future__ import annotations
+
+import contextlib
+import shutil
+import socket
+import struct
+from collections.abc import Iterable, Sequence
+from functools import partial
+from pathlib import Path
+
+from sqlalchemy.engine import make_url
+from sqlalchemy.exc import ArgumentError
+
+from ...errors import cause_of
+from ..agent_config import AgentConfig
+from ..decision.model import Cause, CauseKind
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence
+from .manager import DORMANT_S, Manager
+from .scheduler import Periodic
+
+DISK_JOB = "check the disk"
+DISK_INTERVAL_S = 5.0
+DATABASE_JOB = "check the database"
+DATABASE_INTERVAL_S = 1.0
+#: Less free space than this in the state directory or the database's is ill health, bytes.
+MIN_DISK_FREE = 50 * 1024 * 1024
+#: A database that has not answered by then counts as ill, s.
+DATABASE_TIMEOUT_S = 2.0
+#: PostgreSQL's SSLRequest (protocol manual, 55.7): answered with one byte, before any login.
+_SSL_REQUEST = struct.pack("!II", 8, 80877103)
+
+
+class HealthChecks(Manager):
+    """Runs both checks, and reports their results to the decision core.
+
+    :param managers: all managers of the agent.
+    """
+
+    URGENT_JOBS = (DISK_JOB, DATABASE_JOB)
+
+    def __init__(self, config: AgentConfig, heartbeat: HeartbeatService, managers: Sequence[Manager]) -> None:
+        self._config = config
+        self._heartbeat = heartbeat
+        self._managers = managers
+
+    def periodic_jobs(self) -> Periodic:
+        jobs: Periodic = {DISK_JOB: (DISK_INTERVAL_S, self.check_disk)}
+        if url := self._config.database_url:
+            # SQLite has no server that could fail.
+            interval_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
+            jobs[DATABASE_JOB] = (interval_s, partial(self.check_database, url))
+        return jobs
+
+    def check_disk(self) -> str:
+        directories = [directory for manager in self._managers for directory in manager.directories()]
+        is_low, state = disk_is_low([self._config.state_dir, *directories])
+        self._heartbeat.report_health(Cause(CauseKind.DISK), is_low)
+        return state
+
+    def check_database(self, url: str) -> str:
+        is_silent, state = database_is_silent(url)
+        faults = () if is_silent else (manager.database_fault() for manager in self._managers)
+        fault = next(filter(None, faults), "")
+        self._heartbeat.report_health(Cause(CauseKind.DATABASE), is_silent or bool(fault))
+        return fault or state
+
+
+def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
+    """Return whether a disk below one of these directories is nearly full, and the state of the fullest in words.
+
+    A directory that this user may not look at does not count.
+    """
+    free = []
+    for directory in directories:
+        with contextlib.suppress(OSError):
+            free.append(shutil.disk_usage(directory).free)
+    least = min(free)
+    return least < MIN_DISK_FREE, Sentence("%(mb)s MB free", mb=least // (1024 * 1024))
+
+
+def database_is_silent(url: str) -> tuple[bool, str]:
+    """Return whether the host's PostgreSQL does not answer, and its state in words.
+
+    It is asked whether it speaks TLS: that takes no credentials, no session and no driver (7 MB in the agent).
+    A database that is no server, such as SQLite, is never silent.
+    """
+    try:
+        found = make_url(url)
+    except ArgumentError:
+        return True, Sentence("its URL is invalid")
+    if not found.drivername.startswith("postgresql"):
+        return False, Sentence("%(driver)s is not a database server", driver=found.drivername)
+    host = found.query.get("host") or found.host or "/var/run/postgresql"
+    host = host if isinstance(host, str) else host[0]
+    port = found.port or 5432
+    try:
+        with _connect(host, port) as connection:
+            connection.sendall(_SSL_REQUEST)
+            answer = connection.recv(1)
+    except OSError as error:
+        return True, Sentence("%(host)s: %(cause)s", host=host, cause=cause_of(error))
+    return answer not in (b"S", b"N"), Sentence("it answers") if answer in (b"S", b"N") else Sentence(
+        "the server is not PostgreSQL",
+    )
+
+
+def _connect(host: str, port: int) -> socket.socket:
+    if not host.startswith("/"):
+        return socket.create_connection((host, port), DATABASE_TIMEOUT_S)
+    connection = socket.socket(socket.AF_UNIX)
+    connection.settimeout(DATABASE_TIMEOUT_S)
+    try:
+        connection.connect(str(Path(host) / f".s.PGSQL.{port}"))
+    except OSError:
+        connection.close()
+        raise
+    return connection

@@ -1,0 +1,400 @@
+"""Sets this gateway's own addresses as the settings section *Network interface* states them.
+
+By default the agent sets them, and sets them again after a boot. A firmware that manages addresses itself takes the
+statement instead: the file ``own-addresses.json`` in the state directory, which the agent writes in either case.
+
+    {"in_cluster": true, "ports": {"wan0": ["203.0.113.3/29"]}, "replaced": {"wan0": ["203.0.113.9/29"]}}
+
+Only ports that it names are touched, and of their addresses only those that this section has set, or that were there
+when it named the port first (``replaced``); never one with a lifetime, or one that nobody could enter. A new address
+comes before an old one goes.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import logging
+import os
+import socket
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Interface, ip_interface
+from pathlib import Path
+from typing import Protocol
+
+from ...errors import ClusterError, ConfigError, NetworkError, cause_of
+from ..i18n.sentence import Sentence
+from ..linux import file_io
+from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
+from ..linux.ports import Port, read_ports, write_sysctl
+from ..linux.virtual_mac import is_virtual
+from ..settings.addressing import address_fault
+from ..values import Interface
+
+_ALREADY_GONE_ERRORS = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
+log = logging.getLogger(__name__)
+FILE = "own-addresses.json"
+MAX_FILE = 256 * 1024
+#: Former addresses of a port that are remembered.
+MAX_REPLACED = 64
+#: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
+HOST_TIMEOUT_S = 2.0
+#: Polling period while waiting for the firmware, s.
+POLL_INTERVAL_S = 0.05
+Addresses = Mapping[str, tuple[Interface, ...]]
+#: Takes kind, severity, text and evidence of an event.
+Record = Callable[[str, str, str, Sequence[str]], None]
+
+
+class KernelAddressSetter:
+    """Reads, sets and removes permanent addresses. Shared and DHCP addresses have a lifetime and are left alone.
+
+    Not thread-safe.
+    """
+
+    def present(self) -> Mapping[str, tuple[Interface, ...]]:
+        """Return the permanent addresses of each port.
+
+        :raises NetworkError: the kernel did not answer.
+        """
+        return {name: _permanent_addresses(port) for name, port in self._ports().items()}
+
+    def add(self, port: str, address: Interface) -> None:
+        """Set an address; it outlives others of its subnet (hard case ``expiry``).
+
+        :raises NetworkError: the port is not there, or the kernel refused.
+        """
+        kernel_port = self._port(port)
+        write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
+        # The kernel cannot hold one IPv6 address with two prefix lengths.
+        twins = [
+            other
+            for other in _permanent_addresses(kernel_port)
+            if other.version == 6 and other.ip == address.ip and other != address
+        ]
+        self._send([_build_message(kernel_port, twin, RTM_DELADDR) for twin in twins], _ALREADY_GONE_ERRORS)
+        self._send([_build_message(kernel_port, address, RTM_NEWADDR)])
+
+    def remove(self, port: str, address: Interface) -> None:
+        """Remove an address; one that is not there is no failure.
+
+        :raises NetworkError: the kernel refused.
+        """
+        kernel_port = self._ports().get(port)
+        if kernel_port is not None:
+            write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
+            self._send([_build_message(kernel_port, address, RTM_DELADDR)], _ALREADY_GONE_ERRORS)
+
+    def _port(self, name: str) -> Port:
+        try:
+            return self._ports()[name]
+        except KeyError:
+            raise NetworkError(
+                Sentence("This gateway has no interface %(name)s.", name=name),
+                Sentence("Connect or create the interface."),
+            ) from None
+
+    @staticmethod
+    def _ports() -> dict[str, Port]:
+        requests = RequestSocket()
+        try:
+            return {port.name: port for port in read_ports(requests) if not is_virtual(port)}
+        finally:
+            requests.close()
+
+    @staticmethod
+    def _send(batch: list[bytearray], tolerate: frozenset[int] = frozenset()) -> None:
+        requests = RequestSocket()
+        try:
+            if batch:
+                requests.transact(batch, tolerate)
+        finally:
+            requests.close()
+
+
+def _permanent_addresses(port: Port) -> tuple[Interface, ...]:
+    return tuple(
+        entry.interface for entry in port.addresses if entry.valid_s is None and not entry.interface.is_link_local
+    )
+
+
+def _build_message(port: Port, address: Interface, kind: int) -> bytearray:
+    message = AddressMessage()
+    message["family"] = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    message["prefixlen"] = address.network.prefixlen
+    message["index"] = port.index
+    message["attrs"] = [("IFA_LOCAL", str(address.ip)), ("IFA_ADDRESS", str(address.ip))]
+    if isinstance(address, IPv4Interface) and address.network.prefixlen < 31:
+        message["attrs"].append(("IFA_BROADCAST", str(address.network.broadcast_address)))
+    return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
+
+
+class AddressSetter(Protocol):
+    """The interface of :class:`KernelAddressSetter`."""
+
+    def present(self) -> Addresses: ...
+
+    def add(self, port: str, address: Interface) -> None: ...
+
+    def remove(self, port: str, address: Interface) -> None: ...
+
+
+@dataclass(frozen=True)
+class WantedAddresses:
+    """The content of ``own-addresses.json``.
+
+    :param in_cluster: False after leaving; the gateway's own network settings then take precedence.
+    :param replaced: each port's addresses before the settings first named it, and those it has been given since.
+    """
+
+    in_cluster: bool = False
+    ports: Addresses = field(default_factory=dict)
+    replaced: Addresses = field(default_factory=dict)
+
+
+class OwnAddresses:
+    """Keeps this gateway's own addresses as the settings state them. Its caller holds the lock of the settings.
+
+    :param by_host: the firmware sets them; the agent only states them.
+    """
+
+    def __init__(
+        self, state_dir: str, record: Record, by_host: bool = False, setter: AddressSetter | None = None
+    ) -> None:
+        self._path = Path(state_dir) / FILE
+        self.record = record
+        self._by_host = by_host
+        self._setter = setter or KernelAddressSetter()
+        self._wanted_state = _read_file(self._path)
+        self._last_failure = ""
+
+    @contextmanager
+    def change(self, wanted: Addresses) -> Iterator[None]:
+        """Add the new addresses, let the caller apply the settings, then remove the replaced addresses.
+
+        If the caller fails, all is as before.
+
+        :raises NetworkError: the kernel refused a new address.
+        :raises ConfigError: the firmware is to set them, and they cannot be written down for it.
+        """
+        if not self._has_changed(wanted):
+            yield
+            return
+        former = self._wanted_state
+        before = self._setter.present()
+        wanted_state = self._next_state(wanted, before)
+        added = self._begin(wanted_state, before)
+        try:
+            yield
+        except BaseException:
+            self._roll_back(former, added, before)
+            raise
+        self._finish(wanted_state)
+        self.record(
+            "own_addresses",
+            "info",
+            Sentence("This gateway's own addresses were changed in the cluster settings."),
+            [f"{port}: {', '.join(map(str, addresses))}" for port, addresses in wanted.items()]
+            + [
+                Sentence("%(port)s: managed by this gateway's Network settings again", port=port)
+                for port in former.ports
+                if port not in wanted
+            ],
+        )
+
+    def restore(self, wanted: Addresses | None) -> str:
+        """Restore the addresses, as after a boot or when a port has appeared. Return the job's result.
+
+        :param wanted: as the settings in force state them; None outside of a cluster, as on a copy of the disk.
+        """
+        try:
+            if wanted is None:
+                self.leave()
+                return "not in a cluster"
+            if self._has_changed(wanted):  # a change was interrupted
+                with self.change(wanted):
+                    return "stated again"
+            return "nothing to do" if self._by_host or not wanted else self._reconcile()
+        except ClusterError as error:
+            return self._report_failure(error.message)
+
+    def leave(self) -> None:
+        """Note that this gateway is in no cluster any more. Its addresses stay as they are."""
+        if self._wanted_state.in_cluster:
+            self._save_state(replace(self._wanted_state, in_cluster=False))
+
+    # -- steps ------------------------------------------------------------------------------------------------
+
+    def _has_changed(self, wanted: Addresses) -> bool:
+        """Return whether the wanted addresses have changed. A first state without ports is no change."""
+        return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
+
+    def _next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
+        """Return the next state. It remembers each port's earlier addresses."""
+        former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
+        replaced = {
+            port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MAX_REPLACED:]
+            if port in former.replaced
+            else tuple(address for address in present.get(port, ()) if not address_fault(address))
+            for port in wanted
+        }
+        return WantedAddresses(True, wanted, replaced)
+
+    def _begin(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
+        """Add the new addresses, or let the host add them. Return those added here."""
+        if self._by_host:
+            self._save_state(wanted_state)
+            self._wait_for_host(wanted_state)
+            return []
+        added: list[tuple[str, Interface]] = []
+        try:
+            for port, address in _addresses_to_add(wanted_state, before):
+                added.append((port, address))
+                self._setter.add(port, address)
+        except BaseException:
+            self._roll_back(self._wanted_state, added, before)
+            raise
+        return added
+
+    def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
+        """Remove what was set. It may have replaced the same IPv6 address with another prefix length."""
+        if self._by_host:
+            self._save_state(former)
+        for port, address in added:
+            with suppress(NetworkError):
+                self._setter.remove(port, address)
+            for twin in before.get(port, ()):
+                if twin.version == 6 and twin.ip == address.ip:
+                    with suppress(NetworkError):
+                        self._setter.add(port, twin)
+
+    def _finish(self, wanted_state: WantedAddresses) -> None:
+        """Save the state and remove the replaced addresses. It is too late for a rollback."""
+        if self._by_host:
+            return
+        self._wanted_state = wanted_state
+        try:
+            self._save_state(wanted_state)
+            for port, address in _addresses_to_remove(self._wanted_state, self._setter.present()):
+                self._setter.remove(port, address)
+        except ClusterError as error:  # the next start derives an unsaved state from the settings
+            self._report_failure(error.message)
+
+    def _reconcile(self) -> str:
+        wanted_state = self._wanted_state
+        present = self._setter.present()
+        missing = _addresses_to_add(wanted_state, present)
+        replaced = _addresses_to_remove(wanted_state, present)
+        for port, address in missing:
+            self._setter.add(port, address)
+        for port, address in replaced:
+            self._setter.remove(port, address)
+        if missing or replaced:
+            self.record(
+                "own_addresses_restored",
+                "info",
+                Sentence("This gateway's own addresses were set again."),
+                [
+                    Sentence("%(address)s on %(port)s was missing", address=address, port=port)
+                    for port, address in missing
+                ]
+                + [
+                    Sentence("%(address)s on %(port)s had come back", address=address, port=port)
+                    for port, address in replaced
+                ],
+            )
+        if absent := sorted(wanted_state.ports.keys() - present.keys()):
+            return self._report_failure(Sentence("This gateway has no interface %(name)s.", name=", ".join(absent)))
+        self._last_failure = ""
+        return "set again" if missing or replaced else "in place"
+
+    def _report_failure(self, text: str) -> str:
+        if text != self._last_failure:
+            self.record(
+                "own_addresses_failed",
+                "warning",
+                Sentence("Not all of this gateway's own addresses could be set."),
+                [text],
+            )
+        self._last_failure = text
+        return f"waits: {text}"
+
+    def _wait_for_host(self, wanted_state: WantedAddresses) -> None:
+        until = time.monotonic() + HOST_TIMEOUT_S
+        while _addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
+            time.sleep(POLL_INTERVAL_S)
+
+    def _save_state(self, wanted_state: WantedAddresses) -> None:
+        _write_file(self._path, wanted_state)
+        self._wanted_state = wanted_state
+
+
+def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+    """Return the addresses to add. Missing ports are skipped: they may appear later."""
+    return [
+        (port, address)
+        for port, addresses in wanted_state.ports.items()
+        if port in present
+        for address in addresses
+        if address not in present[port]
+    ]
+
+
+def _addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+    """Return the addresses to remove."""
+    return [
+        (port, address)
+        for port, addresses in wanted_state.ports.items()
+        for address in present.get(port, ())
+        if address in wanted_state.replaced.get(port, ()) and address not in addresses
+    ]
+
+
+def _read_file(path: Path) -> WantedAddresses:
+    """Read the wanted addresses; none if the file is missing or unreadable."""
+    try:
+        with open(path, "rb", opener=_open_nonblocking) as file:
+            data = json.loads(file.read(MAX_FILE) or b"")
+        return WantedAddresses(
+            data["in_cluster"] is True, _parse_addresses(data["ports"]), _parse_addresses(data["replaced"])
+        )
+    except FileNotFoundError:
+        return WantedAddresses()
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        log.warning("%s cannot be read, the settings are asked instead: %s", path, error)
+        return WantedAddresses()
+
+
+def _open_nonblocking(path: str, flags: int) -> int:
+    """Open a file; a pipe in its place is not waited for."""
+    return os.open(path, flags | os.O_NONBLOCK)
+
+
+def _parse_addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface, ...]]:
+    return {str(port): tuple(ip_interface(item) for item in items) for port, items in data.items()}
+
+
+def _write_file(path: Path, wanted_state: WantedAddresses) -> None:
+    """Write the wanted addresses atomically, readable by the group of the control socket."""
+
+    def as_texts(addresses: Addresses) -> dict[str, list[str]]:
+        return {port: list(map(str, of_port)) for port, of_port in addresses.items()}
+
+    data = {
+        "in_cluster": wanted_state.in_cluster,
+        "ports": as_texts(wanted_state.ports),
+        "replaced": as_texts(wanted_state.replaced),
+    }
+    try:
+        group = path.parent.stat().st_gid
+        if os.geteuid() != 0 and group not in (os.getegid(), *os.getgroups()):
+            group = -1
+        file_io.write(path, json.dumps(data), mode=0o640, group=group)
+    except OSError as error:
+        raise ConfigError(
+            Sentence("The own addresses cannot be saved: %(cause)s.", cause=cause_of(error)),
+            Sentence("Check whether the disk is full or read-only."),
+        ) from None

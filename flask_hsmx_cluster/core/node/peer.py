@@ -1,0 +1,320 @@
+"""Requests between the two agents: sealed in an envelope, and sent over any link that works."""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections import Counter, deque
+from dataclasses import dataclass
+from typing import Any
+
+from ...errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
+from ..agent_config import AgentConfig
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence, with_keys
+from ..rpc import http_client, user
+from ..rpc.client import read_json, result_from_dict
+from ..rpc.dispatch import Dispatcher, UnknownRequest
+from ..rpc.envelope import (
+    NO_INCARNATION,
+    Receiver,
+    SealProblem,
+    SealRefused,
+    StaleIncarnation,
+    open_answer,
+    open_retired,
+    seal_request,
+)
+from ..rpc.envelope import Request as SealedRequest
+from ..rpc.http_client import PeerRoute
+from ..rpc.request import PeerRequest, Reply
+from ..settings.keys import Key
+from ..settings.model import Settings
+from ..settings.revisions import RevisionState
+from ..store.store import NodeStore, PeerInfo
+from ..values import Json, read, write
+from .cluster import Cluster
+
+#: The answer to an unknown request. Never reword it: peers of every version compare this text.
+NOT_UNDERSTOOD = Sentence("The other gateway does not understand the request.")
+log = logging.getLogger(__name__)
+#: Maximum number of retries after a challenge.
+MAX_CHALLENGES = 2
+#: Number of cached replies. A request is repeated over another link if its reply was lost.
+MAX_CACHED_ANSWERS = 8
+
+
+class UnreadableReply(RequestRefused):
+    """The other gateway has answered, but not in the declared form."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            Sentence("The other gateway's answer cannot be read."),
+            Sentence("Check that both gateways run the same version."),
+        )
+
+
+@dataclass(frozen=True)
+class Recipient:
+    """The destination of a request, with routes and keys."""
+
+    node_id: str
+    http_port: int
+    routes: tuple[PeerRoute, ...]
+    keys: tuple[Key, ...]
+
+
+class PeerRPC:
+    """Asks the other agent, and answers it.
+
+    :param post: sends bytes to the peer, see :func:`.http_client.post`.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        post: http_client.Post,
+    ) -> None:
+        self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._post = post
+        self._lock = threading.Lock()
+        self._receiver: Receiver | None = None
+        self._incarnations: dict[str, bytes] = {}
+        self._answered: deque[tuple[bytes, str, bytes]] = deque(
+            maxlen=MAX_CACHED_ANSWERS
+        )  # request, from where, answer
+        #: Refused sealed messages by reason.
+        self.refused: Counter[SealProblem] = Counter()
+        self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
+
+    # -- sending ----------------------------------------------------------------------------------------------
+
+    def peer(self, revision_state: RevisionState | None = None) -> Recipient:
+        """Return the peer as a recipient.
+
+        :param revision_state: the settings that name it; None: those in force.
+        :raises RequestRefused: there is none.
+        """
+        cluster = self._cluster
+        revision_state = revision_state or cluster.require_revision_state()
+        settings = revision_state.applied.settings
+        node_id = cluster.node_id
+        peer = settings.peer_of(node_id)
+        if peer is None:
+            raise RequestRefused(
+                Sentence("There is no other gateway in the cluster."),
+                Sentence("Join the second gateway with a pairing code."),
+            )
+        info = self._store.peer()
+        http_port = info.http_port if info and info.node_id == peer.node_id else self._config.http_port
+        snapshot = self._heartbeat.snapshot()
+
+        def routes(of: Settings) -> list[PeerRoute]:
+            by_kind = routes_between(of, node_id, peer.node_id)
+            return [by_kind[kind] for kind in cluster.best_first(by_kind, snapshot["paths"])]
+
+        candidates = routes(settings)
+        if revision_state.there is not None:  # it takes requests from the link addresses of its own settings
+            theirs = routes(revision_state.there.settings)
+            switched = snapshot["peer"] and snapshot["peer"]["revision"] == revision_state.applied.number
+            candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
+        return Recipient(peer.node_id, http_port, tuple(dict.fromkeys(candidates)), self._store.keys())
+
+    def send(self, request: PeerRequest[Reply], timeout_s: float | None = None, to: Recipient | None = None) -> Reply:
+        """Send a request to the other agent, and return its checked reply.
+
+        :param timeout_s: instead of the one that the request declares.
+        :param to: instead of the peer in the settings in force.
+        :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
+        :raises UnknownRequest: the peer runs a version without this request.
+        :raises UnreadableReply: the reply does not fit its declared type.
+        :raises ClusterError: the peer's error.
+        """
+        recipient = to or self.peer()
+        timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
+        named = {"user": user.current()} if user.current() else {}
+        message = self._add_own_info({"verb": request.wire_name, "arguments": request.to_json(), **named})
+        answer = self._send_sealed(recipient, json.dumps(message).encode(), timeout_s, request.is_repeatable)
+        result = self._read_result(recipient, answer)
+        try:
+            return request.read_reply(result)
+        except ValueError as error:
+            log.debug("The reply to %s cannot be read: %s", request.wire_name, error)
+            raise UnreadableReply() from None
+
+    def _read_result(self, sender: Recipient, answer: bytes) -> Json:
+        try:
+            data = read_json(answer)
+            self._store_peer_info(sender.node_id, data)
+            return result_from_dict(data)
+        except RequestRefused as error:
+            if error.message == NOT_UNDERSTOOD:
+                raise UnknownRequest(error.message, error.remedy) from None
+            raise
+        except (ValueError, AttributeError):
+            unreadable = UnreadableReply()
+            raise PeerUnavailable(unreadable.message, unreadable.remedy) from None
+
+    def _send_sealed(self, target: Recipient, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
+        key = target.keys[0]
+        own_id = self._cluster.node_id
+        path = self._config.peer_path
+        for _ in range(MAX_CHALLENGES + 1):
+            incarnation = self._incarnations.get(target.node_id, NO_INCARNATION)
+            sealed, request = seal_request(key, own_id, target.node_id, incarnation, payload)
+            answer = self._post(target.routes, target.http_port, path, sealed, timeout_s, repeatable)
+            try:
+                return open_answer(answer, request)
+            except StaleIncarnation as stale:
+                self._incarnations = {target.node_id: stale.incarnation}
+            except SealRefused as refused:
+                self._count(refused.refusal)
+                raise PeerUnavailable(
+                    Sentence(
+                        "The answer did not come from the other gateway (%(refusal)s).", refusal=refused.refusal.value
+                    ),
+                    Sentence("Check whether another machine has its address."),
+                ) from None
+        raise PeerUnavailable(
+            Sentence("The other gateway's agent keeps restarting."),
+            Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
+        )
+
+    # -- answering --------------------------------------------------------------------------------------------
+
+    def answer(self, data: bytes, address: str) -> bytes:
+        """Return the sealed reply to a sealed request.
+
+        A replaced gateway uses a retired key, and learns only that it was replaced. It answers no requests itself,
+        because it cannot verify membership.
+
+        :param address: the source address. It must be one of the peer's link addresses, except for the verb ``joined``.
+
+        :raises RequestRefused: it is not a request of this cluster; nothing else is said.
+        """
+        store = self._store
+        foreign = self._cluster.foreign or self._cluster.replaced
+        try:
+            receiver = self._receiver_of(self._cluster.node_id)
+            retired = open_retired(data, () if foreign else store.retired_keys())
+            if retired is not None:
+                self._count(SealProblem.RETIRED_KEY)
+                return receiver.seal_answer(retired, json.dumps(_refusal_message(Replaced())).encode())
+            request = receiver.open_request(data, () if foreign else store.keys())
+        except SealRefused as refused:
+            if refused.refusal is SealProblem.REPLAY and (answer := self._cached_answer(data, address)):
+                return answer
+            self._count(refused.refusal)
+            raise RequestRefused(Sentence("The message is not accepted.")) from None
+        if request.stale:
+            return receiver.seal_challenge(request)
+        result = self._add_own_info(self._dispatch(request, address))
+        answer = receiver.seal_answer(request, json.dumps(with_keys(result)).encode())
+        self._answered.append((data, address, answer))
+        return answer
+
+    def _cached_answer(self, data: bytes, address: str) -> bytes | None:
+        """Return the answer to a request that has come over another link before. Nothing is carried out twice."""
+        if not self._cluster.is_peer_address(address, loopback=False):
+            return None
+        return next(
+            (answer for request, source, answer in list(self._answered) if request == data and source != address), None
+        )
+
+    def _dispatch(self, request: SealedRequest, address: str) -> Json:
+        try:
+            data = read_json(request.payload)
+            verb = data["verb"]
+            arguments = data["arguments"]
+            declaration = self.handlers.declaration_of(verb)
+            if not isinstance(arguments, dict):
+                raise TypeError("arguments")
+        except (ValueError, KeyError, TypeError, UnknownRequest):
+            return _refusal_message(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
+        try:
+            if self._is_member(request.sender):
+                if not declaration.admits_strangers:
+                    self._require_peer_address(address)
+                self._store_peer_info(request.sender, data)
+            elif not declaration.admits_strangers:
+                self._count(SealProblem.STRANGER)
+                raise RequestRefused(
+                    Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
+                )
+            checked = declaration.from_json(arguments)
+            checked.note_sender(request.sender)
+            with user.acting(data.get("user")):
+                return {"ok": True, "result": write(self.handlers.dispatch(checked)) or {}}
+        except ClusterError as error:
+            return _refusal_message(error)
+        except Exception:
+            log.exception("Request %s of the other gateway failed", verb)
+            return _refusal_message(
+                RequestRefused(
+                    Sentence("The other gateway failed to carry out the request."),
+                    Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
+                )
+            )
+
+    def _require_peer_address(self, address: str) -> None:
+        if not self._cluster.is_peer_address(address):
+            self._count(SealProblem.STRANGER)
+            raise RequestRefused(
+                Sentence("The request came from an address that is not the other gateway's."),
+                Sentence("Ask from one of its link addresses."),
+            )
+
+    def _is_member(self, node_id: str) -> bool:
+        settings = self._cluster.settings()
+        return settings is not None and any(node.node_id == node_id for node in settings.nodes)
+
+    def _receiver_of(self, node_id: str) -> Receiver:
+        with self._lock:
+            if self._receiver is None or self._receiver.node_id != node_id:
+                self._receiver = Receiver(node_id)
+            return self._receiver
+
+    def _count(self, refusal: SealProblem) -> None:
+        if not self.refused[refusal]:
+            log.info("Refused a peer message: %s (further ones are only counted)", refusal.value)
+        self.refused[refusal] += 1
+
+    # -- message metadata -------------------------------------------------------------------------------------
+
+    def _add_own_info(self, content: Json) -> Json:
+        return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
+
+    def _store_peer_info(self, sender: str, data: Json) -> None:
+        """Store the facts that the peer sends with each message."""
+        info = peer_facts(data.get("facts"))
+        if info is not None and info.node_id == sender and self._is_member(sender):
+            self._store.note_peer(info)
+
+
+def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
+    """Return the routes to the peer by kind of link: sync first, then backup, then service."""
+    order = {"sync": 0, "backup": 1, "service": 2}
+    return {
+        link.kind: PeerRoute(str(link.ends[own_id].address.ip), str(link.ends[peer_id].address.ip))
+        for link in sorted(settings.links, key=lambda link: order[link.kind])
+        if own_id in link.ends and peer_id in link.ends
+    }
+
+
+def peer_facts(data: Any) -> PeerInfo | None:
+    """Return facts from their dict form, None if they are malformed."""
+    try:
+        return read(PeerInfo, data)
+    except ValueError:
+        return None
+
+
+def _refusal_message(error: ClusterError) -> Json:
+    return {"ok": False, "error": error.as_dict()}

@@ -1,0 +1,60 @@
+"""Knows how long the other gateway's maintenance lasts. Its heartbeats say so only until it is switched off."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from ...errors import ClusterError
+from ..health.status import PeerStatus
+from ..linux.clock import boot_time_s
+from ..rpc.dispatch import handles
+from . import api
+from .peer import PeerRPC
+
+#: An announcement may arrive this long before the heartbeats confirm it, s.
+HEARTBEAT_DELAY_S = 3.0
+
+
+class _Period(NamedTuple):
+    """The maintenance of one gateway. Times are boot time in s."""
+
+    node_id: str
+    begins_at: float
+    ends_at: float
+
+
+class PeerMaintenance:
+    """Without an announcement, a silent gateway counts as failed."""
+
+    def __init__(self, rpc: PeerRPC) -> None:
+        self._rpc = rpc
+        self._period: _Period | None = None
+
+    @property
+    def is_announced(self) -> bool:
+        return self._period is not None
+
+    def announce(self, left_s: int) -> None:
+        """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
+        with suppress(ClusterError):  # it is away, or of an earlier version
+            self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
+
+    def complete(self, peer: PeerStatus | None) -> PeerStatus | None:
+        """Return the key ``peer`` of the status, in which a silent gateway stays in its announced maintenance."""
+        period = self._period
+        if period is None:
+            return peer
+        now = boot_time_s()
+        if peer is None or peer["id"] != period.node_id or now >= period.ends_at:
+            self._period = None
+        elif peer["role"] == "unknown":
+            return {**peer, "maintenance": True}
+        elif not peer.get("maintenance") and now - period.begins_at > HEARTBEAT_DELAY_S:
+            self._period = None
+        return peer
+
+    @handles(api.AnnounceMaintenance)
+    def note_announcement(self, request: api.AnnounceMaintenance) -> None:
+        now = boot_time_s()
+        self._period = _Period(request.sender, now, now + request.left_s)

@@ -1,0 +1,242 @@
+"""Collects the proofs of both gateways into one list, and guards a failover on request with it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple, TypeGuard
+
+from ...errors import ClusterError, RequestRefused
+from ..agent_config import AgentConfig
+from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
+from ..health.snapshot import Snapshot
+from ..health.status import PeerStatus
+from ..heartbeat.interface import HeartbeatService
+from ..heartbeat.proofs import HEALTH, PEER, ROLES
+from ..i18n.sentence import Sentence, joined
+from ..linux.clock import boot_time_s
+from ..rpc.dispatch import UnknownRequest, handles
+from ..store.sqlite import StoreError
+from ..store.store import NodeStore
+from . import api
+from .manager import Manager
+from .peer import PeerRPC
+from .scheduler import Periodic
+
+JOB = "ask for proofs"
+#: The other gateway is asked this often while nobody reads the list, s.
+POLL_INTERVAL_S = 15.0
+#: A reader causes a new request if the last one is older, s: while the pair is ready, and while it is not.
+REFRESH_AGE_S = 3.0
+UNREADY_REFRESH_AGE_S = 0.25
+#: An older report of the other gateway proves nothing, s. One request may be lost.
+MAX_REPORT_AGE_S = 40.0
+#: A failover on request waits only for the next heartbeat if the roles forbid it, s.
+ROLES_TIMEOUT_S = 1.0
+
+
+class _Answer(NamedTuple):
+    """The last report of the other gateway. It is None if that runs a version without proofs."""
+
+    node_id: str
+    report: api.ProofReport | None
+    received_at: float
+
+
+class ReadinessManager(Manager):
+    """Keeps the other gateway's proofs current, and builds the list.
+
+    :param managers: all managers of the agent.
+    :param wake: runs a job now.
+    """
+
+    URGENT_JOBS = (JOB,)
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        managers: Sequence[Manager],
+        wake: Callable[[str], None],
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._managers = managers
+        self._wake = wake
+        self._answer: _Answer | None = None
+        self._requested_at = float("-inf")
+        self._failure = ""  # why the last request has failed
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (POLL_INTERVAL_S, self.ask_peer)}
+
+    def evaluate(self, snapshot: Snapshot) -> Readiness:
+        """Return the list without waiting.
+
+        :param snapshot: of the heartbeat loop.
+        """
+        now = boot_time_s()
+        evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
+        if snapshot["peer"] is not None:
+            evidence += self._own_evidence(now)
+        if _is_heard(snapshot["peer"]):
+            evidence += self._peer_evidence(snapshot["peer"], now)
+        else:
+            self._answer = None  # it may return as another machine
+        return Readiness(evidence)
+
+    def watch(self, snapshot: Snapshot) -> Readiness:
+        """Return the list for somebody who reads it again wake, and have it renewed meanwhile."""
+        readiness = self.evaluate(snapshot)
+        now = boot_time_s()
+        max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
+        if _is_heard(snapshot["peer"]) and now - self._requested_at > max_age_s:
+            self._requested_at = now
+            self._wake(JOB)
+        return readiness
+
+    def require_ready(self) -> None:
+        """Ask the other gateway anew, and wait a moment for what is not proven yet.
+
+        :raises RequestRefused: a failover would not work.
+        """
+        began_at = boot_time_s()
+        while True:
+            self.ask_peer()
+            if self._failure:
+                self._answer = None  # an earlier report is not good enough for this
+            readiness = self.evaluate(self._heartbeat.snapshot())
+            unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+            if not unproven:
+                return
+            timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
+            if boot_time_s() - began_at >= timeout_s:
+                raise _build_refusal(readiness)
+            time.sleep(UNREADY_REFRESH_AGE_S)
+
+    def require_reachable_peer(self) -> None:
+        """Refuse a failover, even a forced one, unless the other gateway is heard.
+
+        :raises RequestRefused: it is not.
+        """
+        readiness = self.evaluate(self._heartbeat.snapshot())
+        if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
+            raise _build_refusal(readiness)
+
+    def require_healthy_peer(self) -> None:
+        """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
+
+        :raises RequestRefused: they do.
+        """
+        evidence = self.evaluate(self._heartbeat.snapshot()).evidence
+        if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
+            raise _build_refusal(Readiness(failed))
+
+    def ask_peer(self) -> str:
+        """Fetch the other gateway's proofs."""
+        snapshot = self._heartbeat.snapshot()
+        if not _is_heard(snapshot["peer"]):
+            self._answer = None
+            return "the other gateway is not heard"
+        self._requested_at = requested_at = boot_time_s()
+        try:
+            report = self._fetch_report()
+        except ClusterError as error:
+            self._failure = error.message
+            return error.message
+        self._failure = ""
+        self._answer = _Answer(snapshot["peer"]["id"], report, requested_at)
+        if report is None:
+            return "the other gateway's version reports no proofs"
+        with suppress(StoreError):  # the state disk has its own alarm
+            self._store.takeovers.merge(report.takeovers)
+        return f"{len(report.evidence)} proofs"
+
+    def _fetch_report(self) -> api.ProofReport | None:
+        try:
+            return self._rpc.send(api.GetProofs())
+        except UnknownRequest:
+            return None
+
+    @handles(api.GetProofs)
+    def get_proofs(self) -> api.ProofReport:
+        node = self._heartbeat.snapshot()["node"]
+        return api.ProofReport(
+            role=node["role"],
+            term=node["term"],
+            evidence=tuple(self._own_evidence(boot_time_s())),
+            takeovers=self._store.takeovers.counts(),
+            firmware=self._config.firmware_version,
+            declared=self._declarations(),
+        )
+
+    def _own_evidence(self, now: float) -> list[Evidence]:
+        name = self._config.node_name
+        return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
+
+    def _declarations(self) -> tuple[str, ...]:
+        return tuple(part for manager in self._managers for part in manager.declarations())
+
+    def _peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
+        subject = Sentence("Requests between the gateways")
+        answer = self._answer
+        if answer is None or not _is_current(answer, peer):
+            if self._failure:
+                return [Evidence("report", "", subject, "unknown", self._failure, None)]
+            return [Proof("report", subject).evaluate("", now)]
+        if answer.report is None:
+            text = Sentence("%(peer)s answers. Its version reports no proofs of its own.", peer=peer["name"])
+        else:
+            text = Sentence("%(peer)s answers.", peer=peer["name"])
+        line = Proof("report", subject, True, text, answer.received_at, MAX_REPORT_AGE_S).evaluate("", now)
+        if line.state != "proven":
+            return [replace(line, text=self._failure or line.text)]
+        if answer.report is None:
+            return [line]
+        reported = (_add_age(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence)
+        return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
+
+    def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
+        """Yield a failed line if the passive gateway lacks a part of the active one, so that it has no proof of it."""
+        if report.firmware != self._config.firmware_version:
+            return  # an upgrade may remove a part, and needs a failover
+        parts = {self._heartbeat.role: self._declarations(), report.role: report.declared}
+        if "passive" in parts and (
+            missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
+        ):
+            text = Sentence("Only the active gateway declares these: %(parts)s.", parts=joined(missing, ", "))
+            yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
+
+
+def _build_refusal(readiness: Readiness) -> RequestRefused:
+    unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+    if PEER in unproven:
+        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])  # the rest follows from it
+        remedy = Sentence("Nothing was changed. Try again when the other gateway is reachable.")
+    elif ROLES in unproven:
+        remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+    else:
+        remedy = Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk.")
+    return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
+
+
+def _is_heard(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
+    return peer is not None and peer["role"] != "unknown"
+
+
+def _is_current(answer: _Answer, peer: PeerStatus) -> bool:
+    """Return whether an answer is from this peer in its present role."""
+    report = answer.report
+    return answer.node_id == peer["id"] and (
+        report is None or (report.role, report.term) == (peer["role"], peer["term"])
+    )
+
+
+def _add_age(line: Evidence, gateway: str, waited_s: float) -> Evidence:
+    return replace(line, gateway=gateway, age_s=None if line.age_s is None else round(line.age_s + waited_s, 1))

@@ -1,0 +1,207 @@
+"""The agent's jobs, under one APScheduler: the heartbeat without a trigger, periodic ones that re-arm themselves.
+
+An interval trigger follows the wall clock: a step of -5 s gave 5.1 s of silence, one of +10 days kept it busy
+for more than 10 s (measured with APScheduler 3.11). So a periodic job asks for its next run when it ends, and all
+are re-armed after a step of the clock.
+
+APScheduler counts a run as ended a moment after the job has asked for the next one. Its ``max_instances`` would drop
+that next run, so this module keeps a job from running twice at once.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+
+from apscheduler.executors.pool import ThreadPoolExecutor
+from apscheduler.schedulers.background import BackgroundScheduler
+from apscheduler.triggers.interval import IntervalTrigger
+
+from ...errors import ClusterError, cause_of
+from ..health.status import JobStatus
+from ..linux.clock import boot_time_s
+from ..logs import Trouble
+
+log = logging.getLogger(__name__)
+#: Threads for jobs: the heartbeat has one for itself.
+THREADS = 4
+#: Threads for urgent jobs: all others may be waiting for a stalled database.
+URGENT_THREADS = 6
+#: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
+FALLBACK_INTERVAL_S = 5.0
+#: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
+COMMON_TICK_S = 5.0
+HEARTBEAT = "heartbeat"
+
+
+#: What a job does; it returns its result in words.
+Work = Callable[[], str | None]
+#: Between the end of a run and the next, s; a function where that depends on whether there is anything to do.
+Period = float | Callable[[], float]
+#: By name.
+Periodic = dict[str, tuple[Period, Work]]
+
+
+@dataclass
+class JobState:
+    """What the status page shows of a job; times are boot time in s.
+
+    :ivar next_run: None while it runs.
+    :ivar again: it runs once more as soon as it has ended.
+    :ivar trouble: logs its failure and its recovery, once each.
+    """
+
+    name: str
+    period_s: Period
+    work: Work
+    last_run: float | None = None
+    next_run: float | None = None
+    took_s: float | None = None
+    result: str = "has not run yet"
+    again: bool = False
+    trouble: Trouble = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.trouble = Trouble(log, f"Job {self.name} succeeds again")
+
+
+class Jobs:
+    """Runs the agent's jobs and knows when each ran, runs next, and how it went."""
+
+    def __init__(self) -> None:
+        self._scheduler = BackgroundScheduler(
+            executors={"default": ThreadPoolExecutor(THREADS), "urgent": ThreadPoolExecutor(URGENT_THREADS)},
+            timezone=UTC,
+            job_defaults={"misfire_grace_time": None, "coalesce": True, "max_instances": sys.maxsize},
+        )
+        self._states: dict[str, JobState] = {}
+        self._lock = threading.Lock()  # held while it is settled when a job runs next, never while one runs
+        self._stopping = False
+        self._scheduler.start()
+
+    def start_heartbeat(self, run: Callable[[], None], failed: Callable[[], None]) -> None:
+        """Start the one job that paces itself; ``failed`` is called if it ends by an error."""
+        state = self._states[HEARTBEAT] = JobState(HEARTBEAT, 0.0, lambda: None, result="running")
+        state.last_run = boot_time_s()
+
+        def run_heartbeat() -> None:
+            try:
+                run()
+                state.result = "stopped"
+            except BaseException:
+                log.exception("The heartbeat has failed; the kernel removes the virtual IPs when their lease expires")
+                state.result = "failed"
+                failed()
+
+        self._scheduler.add_job(run_heartbeat, id=HEARTBEAT, name=HEARTBEAT)
+
+    def add_periodic(self, name: str, period_s: Period, work: Work, urgent: bool = False) -> None:
+        """Run ``work`` now and then each ``period_s`` after it has ended; it returns its result in words.
+
+        :param urgent: it does not wait for a thread that other jobs use.
+        """
+        with self._lock:
+            state = self._states[name] = JobState(name, period_s, work)
+            # The trigger only keeps the job in the scheduler: moving a job costs less than adding one for each run.
+            self._scheduler.add_job(
+                self._run,
+                IntervalTrigger(days=365, timezone=UTC),
+                args=(state,),
+                id=name,
+                name=name,
+                replace_existing=True,
+                executor="urgent" if urgent else "default",
+            )
+            self._arm(state, 0.0)
+
+    def wake(self, name: str) -> None:
+        """Run a periodic job now rather than at its time; once more if it is running."""
+        with self._lock:
+            state = self._states.get(name)
+            if state is None:
+                return
+            if state.next_run is None:
+                state.again = True
+            elif state.next_run > boot_time_s():  # else it waits for a thread already
+                self._arm(state, 0.0)
+
+    def rearm(self) -> None:
+        """Re-arm each waiting job for the same boot time, after a step of the wall clock."""
+        with self._lock:
+            for state in self._states.values():
+                if state.next_run is not None:
+                    self._arm(state, max(0.0, state.next_run - boot_time_s()))
+
+    def as_dicts(self) -> list[JobStatus]:
+        """Return the jobs as the control verb ``status`` shows them."""
+        now = boot_time_s()
+        return [
+            {
+                "name": state.name,
+                "result": state.result,
+                "last_run_s": None if state.last_run is None else round(now - state.last_run, 1),
+                "took_ms": None if state.took_s is None else round(state.took_s * 1000, 1),
+                "next_run_s": None if state.next_run is None else round(max(0.0, state.next_run - now), 1),
+            }
+            for state in list(self._states.values())
+        ]
+
+    def begin_shutdown(self) -> None:
+        """Stop arming jobs, and stop logging their failures: the agent is shutting down."""
+        with self._lock:
+            self._stopping = True
+
+    def stop(self) -> None:
+        """Stop arming jobs and end the scheduler; running ones are not waited for."""
+        self.begin_shutdown()
+        # A shutdown during the scheduler's round loses the job that it has just begun. The pause prevents another
+        # round, and get_jobs() waits for the end of this one.
+        self._scheduler.pause()
+        self._scheduler.get_jobs()
+        self._scheduler.shutdown(wait=False)
+
+    def _arm(self, state: JobState, delay_s: float) -> None:
+        if self._stopping:
+            return
+        state.next_run = boot_time_s() + delay_s
+        self._scheduler.modify_job(state.name, next_run_time=datetime.now(UTC) + timedelta(seconds=delay_s))
+
+    def _run(self, state: JobState) -> None:
+        with self._lock:
+            if state.next_run is None:  # it was re-armed while it waited for a thread, and has got two
+                return
+            state.last_run = boot_time_s()
+            state.next_run = None
+            state.again = False
+        pause_s = FALLBACK_INTERVAL_S
+        try:
+            state.result = state.work() or "done"
+            pause_s = _interval_of(state)
+            state.trouble.over()
+        except Exception as error:
+            state.result = f"failed: {cause_of(error)}"
+            if not self._stopping:
+                state.trouble.failed(f"Job {state.name} {state.result}", unexpected=not isinstance(error, ClusterError))
+            with suppress(Exception):
+                pause_s = _interval_of(state)
+        finally:
+            state.took_s = boot_time_s() - state.last_run
+            with self._lock:
+                self._arm(state, 0.0 if state.again else _align_to_tick(pause_s, boot_time_s()))
+
+
+def _align_to_tick(pause_s: float, now: float) -> float:
+    """Return the pause that ends on the common tick nearest to its own end, s."""
+    if pause_s < COMMON_TICK_S or pause_s % COMMON_TICK_S:
+        return pause_s
+    return round((now + pause_s) / COMMON_TICK_S) * COMMON_TICK_S - now
+
+
+def _interval_of(state: JobState) -> float:
+    """Return how long a job pauses now, s."""
+    return state.period_s() if callable(state.period_s) else state.period_s

@@ -1,0 +1,87 @@
+"""Proves that the state directory can be written. After a disk error, Linux runs on with a read-only disk."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+from ...errors import cause_of
+from ..health.alarms import Alarm
+from ..health.proofs import Proof
+from ..heartbeat.interface import HeartbeatService
+from ..i18n.sentence import Sentence
+from ..linux.clock import boot_time_s
+from ..store.store import NodeStore
+from .manager import Manager
+from .scheduler import Periodic
+
+JOB = "write to the state disk"
+#: Time between two test writes, s: while they succeed, and while they fail.
+WRITE_INTERVAL_S = 20.0
+RETRY_INTERVAL_S = 5.0
+#: A disk that has completed no write for this long hangs, s.
+MAX_WRITE_AGE_S = 50.0
+
+
+class StateDiskManager(Manager):
+    """Writes to the state directory now and then."""
+
+    URGENT_JOBS = (JOB,)
+
+    def __init__(self, store: NodeStore, heartbeat: HeartbeatService) -> None:
+        self._store = store
+        self._heartbeat = heartbeat
+        self._proof = Proof("state_disk", Sentence("State disk"))
+        self._write_started_at: float | None = None
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (lambda: WRITE_INTERVAL_S if self._proof.holds else RETRY_INTERVAL_S, self.probe)}
+
+    def probe(self) -> str:
+        """Write one block through to the disk."""
+        store = self._store.path
+        self._write_started_at = boot_time_s()
+        try:
+            _write_beside(store)
+        except OSError as error:
+            holds = False
+            error.filename = None  # a random name would make each failure look new
+            text = Sentence("%(path)s cannot be written: %(why)s.", path=store.parent, why=cause_of(error))
+        else:
+            holds = True
+            text = Sentence("A test write reached the disk.")
+        self._proof = Proof("state_disk", self._proof.subject, holds, text, boot_time_s(), MAX_WRITE_AGE_S)
+        self._write_started_at = None
+        return text
+
+    def proofs(self) -> Iterator[Proof]:
+        if self._heartbeat.role == "passive":
+            yield self._proof
+
+    def alarms(self) -> Iterator[Alarm]:
+        started_at = self._write_started_at
+        if started_at is not None and boot_time_s() - started_at > MAX_WRITE_AGE_S - WRITE_INTERVAL_S:
+            text: str = Sentence("The disk of %(path)s does not complete a write.", path=self._store.path.parent)
+        elif self._proof.observed_at is not None and not self._proof.holds:
+            text = self._proof.text
+        else:
+            return
+        remedy = Sentence(
+            "This gateway keeps no events or settings, and its agent may not start again. Read the kernel's log with "
+            "`dmesg`, then repair, free or remount the disk."
+        )
+        yield Alarm("state_disk", "critical", text, remedy)
+
+
+def _write_beside(store: Path) -> None:
+    """Write to a nameless file in the store's directory.
+
+    :raises OSError: also if the store is gone from there, as below a new mount.
+    """
+    # Closing any descriptor of the store would release SQLite's lock, so the store is not opened.
+    store.stat()
+    with tempfile.TemporaryFile(dir=store.parent, buffering=0) as file:
+        file.write(bytes(512))
+        os.fsync(file.fileno())

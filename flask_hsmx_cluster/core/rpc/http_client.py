@@ -1,0 +1,271 @@
+"""HTTP client to the peer's web app, which hands the bytes to its agent.
+
+The bytes are already encrypted and authenticated, so this module only limits size and time.
+"""
+
+from __future__ import annotations
+
+import http.client
+import select
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+from ...errors import PeerUnavailable, RequestRefused, cause_of
+from ..i18n.sentence import Sentence, joined
+from .client import MAX_MESSAGE
+from .http_tls import read_body
+
+CONNECT_TIMEOUT_S = 1.0
+#: TCP's segment size in both directions, bytes. Every link carries it, so requests pass an MTU black hole.
+MSS = 536
+#: Nothing listens on a TCP port, or a firewall rejects the connection. Peers of every version compare this text.
+REFUSED = Sentence("connection refused")
+
+_WHAT_TO_DO = Sentence(
+    "Check that the other gateway is on, that its web app is running, and that its firewall allows "
+    "the web app's TCP port."
+)
+_IF_STALLED = Sentence(
+    "The other gateway is on and accepted the connection. Its web app may be hung or overloaded, "
+    "or the link may be dropping packets. Compare the MTU of both interfaces and of the switches "
+    "between them."
+)
+_IF_RELAYED = Sentence(
+    "Check that its agent is running and that its cluster pages are at the same URL as on this gateway."
+)
+_IF_TURNED_AWAY = Sentence(
+    "Check that its web app is running and that its cluster pages are at the same URL as on this gateway. Its web "
+    "server and middleware must accept an IP address as the host name, and must not redirect to HTTPS."
+)
+_TYPE = "application/octet-stream"
+
+
+@dataclass(frozen=True)
+class PeerRoute:
+    """One way to the peer.
+
+    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets
+        leave from the virtual IP after a takeover and the other's firewall drops them.
+    :param remote: the peer's address.
+    """
+
+    local: str
+    remote: str
+
+
+Post = Callable[[Sequence[PeerRoute], int, str, bytes, float, bool], bytes]
+
+
+def post(
+    routes: Sequence[PeerRoute],
+    port: int,
+    path: str,
+    body: bytes,
+    timeout_s: float,
+    repeatable: bool = True,
+    stalled: set[PeerRoute] | None = None,
+) -> bytes:
+    """Send bytes to the peer over the first route that works and return its answer.
+
+    A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
+    the peer may also be busy.
+
+    :param timeout_s: bound of the whole, all routes together, s.
+    :param repeatable: False for a request that must not arrive twice: once it may have been received, no other
+        route is tried.
+    :param stalled: routes that took a request and were overtaken by another. They are tried last; it is kept up to
+        date.
+    :raises PeerUnavailable: no route worked, or the answer cannot be used.
+    """
+    stalled = set() if stalled is None else stalled
+    untried = sorted(routes, key=lambda route: route in stalled)
+    deadline = time.monotonic() + timeout_s
+    with _Attempts() as attempts:
+        while (untried or attempts.waiting) and (left_s := deadline - time.monotonic()) > 0:
+            until = deadline - left_s / 2 if repeatable and len(untried) > 1 else deadline
+            if untried and not attempts.send(untried.pop(0), port, path, body, until) and repeatable:
+                continue
+            if answered := attempts.wait(until, deadline):
+                route, answer = answered
+                stalled.update(attempts.connected[: attempts.connected.index(route)])
+                stalled.discard(route)
+                return answer
+            if attempts.refusal or (attempts.connected and not repeatable):
+                untried.clear()
+        if attempts.refusal:
+            stalled.update(route for route, _ in attempts.waiting.values())
+        raise attempts.failure()
+
+
+class _Attempts(ExitStack):
+    """One request on its way over several routes. The connections are closed at the end.
+
+    :ivar waiting: the connections whose answer has not begun, by descriptor.
+    :ivar refusal: what was wrong with an answer. The same web app is behind every route.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.connected: list[PeerRoute] = []
+        self.waiting: dict[int, tuple[PeerRoute, http.client.HTTPConnection]] = {}
+        self.refusal: PeerUnavailable | None = None
+        self._errors: dict[PeerRoute, Exception] = {}
+        self._selector = select.poll()
+
+    def send(self, route: PeerRoute, port: int, path: str, body: bytes, until: float) -> bool:
+        """Send the request over one more route; False if that has failed."""
+        connection = http.client.HTTPConnection(route.remote, port)
+        self.callback(connection.close)
+        try:
+            connection.sock = line = socket.socket(socket.AF_INET6 if ":" in route.remote else socket.AF_INET)
+            line.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
+            line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            line.bind((route.local, 0))
+            line.settimeout(min(CONNECT_TIMEOUT_S, _left_s(until)))
+            line.connect((route.remote, port))
+            self.connected.append(route)
+            line.settimeout(_left_s(until))
+            connection.request("POST", path, body, {"Content-Type": _TYPE})
+        except (OSError, http.client.HTTPException) as error:
+            self._errors[route] = error
+            return False
+        self._errors[route] = TimeoutError()  # unless something comes
+        self.waiting[line.fileno()] = route, connection
+        self._selector.register(line, select.POLLIN)
+        return True
+
+    def wait(self, until: float, deadline: float) -> tuple[PeerRoute, bytes] | None:
+        """Return the first good answer that begins before ``until``, and its route."""
+        while self.waiting and (ready := self._selector.poll(1000 * _left_s(until))):
+            self._selector.unregister(ready[0][0])
+            route, connection = self.waiting.pop(ready[0][0])
+            # An answer that has begun may stall, too. The next route keeps some time.
+            end = (until + deadline) / 2
+            try:
+                connection.sock.settimeout(_left_s(end))
+                with _cut_off_at(end, connection.sock), connection.getresponse() as response:
+                    return route, _answer(response)
+            except (OSError, http.client.HTTPException) as error:
+                self._errors[route] = error
+            except PeerUnavailable as error:
+                self.refusal = error
+        return None
+
+    def failure(self) -> PeerUnavailable:
+        """Return why there is no answer."""
+        if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
+            return self.refusal
+        why = joined(
+            (
+                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
+                for route, error in self._errors.items()
+            ),
+            "; ",
+        )
+        stalled = any(isinstance(self._errors[route], TimeoutError) for route in self.connected)
+        return PeerUnavailable(
+            Sentence("The other gateway did not answer (%(why)s).", why=why or Sentence("there is no link to it")),
+            _IF_STALLED if stalled else _WHAT_TO_DO,
+        )
+
+
+def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
+    """Return '' if a TCP connection to the peer's web app can be made, else why not."""
+    connection = http.client.HTTPConnection(route.remote, port, timeout=timeout_s, source_address=_source(route))
+    try:
+        connection.connect()
+    except OSError as error:
+        return _reason(error)
+    finally:
+        connection.close()
+    return ""
+
+
+def parse_address(text: str, default_port: int) -> tuple[str, int]:
+    """Return address and port of ``192.0.2.1``, ``192.0.2.1:8080``, ``2001:db8::1`` or ``[2001:db8::1]:8080``.
+
+    :raises RequestRefused: the text has another form. Host names are refused: a gateway must not depend on DNS.
+    """
+    host = text.strip()
+    port_text = ""
+    if host.startswith("["):
+        host, _, port_text = host[1:].partition("]")
+        port_text = port_text.removeprefix(":")
+    elif host.count(":") == 1:
+        host, _, port_text = host.partition(":")
+        port_text = port_text or "?"
+    try:
+        if "%" in host or (port_text and not (port_text.isascii() and port_text.isdigit())):
+            raise ValueError(text)
+        address = ip_address(host)
+        port = int(port_text) if port_text else default_port
+        usable = not (address.is_unspecified or address.is_multicast) and 1 <= port <= 65535
+    except ValueError:
+        usable = False
+    if not usable:
+        raise RequestRefused(
+            Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
+            Sentence("Enter an address such as 192.0.2.1 or 192.0.2.1:8080."),
+        )
+    return str(address), port
+
+
+@contextmanager
+def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
+    """Shut a connection down at a time: a socket's timeout is for each read, and an answer may drip.
+
+    :raises TimeoutError: that was necessary.
+    """
+    timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down, (connection,))
+    timer.daemon = True
+    timer.start()
+    try:
+        yield
+    except (OSError, http.client.HTTPException, PeerUnavailable):
+        if time.monotonic() >= deadline:
+            raise TimeoutError from None
+        raise
+    finally:
+        timer.cancel()
+    if time.monotonic() >= deadline:
+        raise TimeoutError
+
+
+def _left_s(until: float) -> float:
+    return max(until - time.monotonic(), 0.05)
+
+
+def _shut_down(connection: socket.socket) -> None:
+    with suppress(OSError):
+        connection.shutdown(socket.SHUT_RDWR)
+
+
+def _source(route: PeerRoute) -> tuple[str, int] | None:
+    return (route.local, 0) if route.local else None
+
+
+def _answer(response: http.client.HTTPResponse) -> bytes:
+    if response.status != 200:
+        raise PeerUnavailable(
+            Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
+            _IF_RELAYED if response.getheader("Content-Type") == _TYPE else _IF_TURNED_AWAY,
+        )
+    body = read_body(response, MAX_MESSAGE + 1)
+    if len(body) > MAX_MESSAGE:
+        raise PeerUnavailable(Sentence("The other gateway's answer is too long."), _WHAT_TO_DO)
+    if response.length:
+        raise PeerUnavailable(Sentence("The other gateway's answer was cut off."), _WHAT_TO_DO)
+    return body
+
+
+def _reason(error: Exception) -> str:
+    if isinstance(error, TimeoutError):
+        return Sentence("no answer in time")
+    if isinstance(error, ConnectionRefusedError):
+        return REFUSED
+    return cause_of(error) if isinstance(error, OSError) else Sentence("the answer is not valid HTTP")

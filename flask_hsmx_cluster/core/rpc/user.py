@@ -1,0 +1,43 @@
+"""The name of the user on whose behalf the present thread works.
+
+The web app and the command line set it. It travels beside each changing request to the agent, and on to the other
+gateway. The node store writes it next to the events and revisions that the thread causes. A new thread starts without
+a name: pass :func:`current` to it.
+
+The name is a label for people. It is what the host says, and no permission depends on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+from ..i18n.sentence import printable_only
+
+#: Longer names are cut, characters: a name must never be the reason why a failover is refused.
+MAX_NAME = 64
+
+_current: ContextVar[str] = ContextVar("user", default="")
+
+
+def current() -> str:
+    """Return the user's name; empty if it is unknown, or if the agent acts automatically."""
+    return _current.get()
+
+
+@contextmanager
+def acting(name: object) -> Iterator[None]:
+    """Work on behalf of a user. The name may be untrusted."""
+    token = _current.set(cleaned(name))
+    try:
+        yield
+    finally:
+        _current.reset(token)
+
+
+def cleaned(name: object) -> str:
+    """Return a name as one bounded line of printable text; empty if it is not text."""
+    if not isinstance(name, str):
+        return ""
+    return printable_only(name[:MAX_NAME], " ").strip()

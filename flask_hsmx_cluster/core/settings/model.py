@@ -1,0 +1,230 @@
+"""The cluster's settings: one immutable value that both gateways hold.
+
+Per-gateway values are keyed by node id, never by "mine" and "yours". So nothing has to be swapped when the settings are
+sent to the peer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Annotated, Literal
+
+from ...errors import ChecksFailed, Finding, cause_of
+from ..decision.model import NEVER, Timing
+from ..i18n.sentence import Sentence
+from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
+from .interfaces import MAX_INTERFACES, NetworkInterface, read_interfaces
+from .json_form import SettingsJson
+from .networks import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
+from .notify import MAX_TARGETS, URL_PROTOCOL, Target
+from .pppoe import MAX_CONNECTIONS, Connection
+
+LinkKind = Literal["sync", "backup", "service"]
+#: Bounds of the advanced settings: (lowest, default, highest).
+HEARTBEAT_MS = (50, 100, 5000)
+PING_PONGS = (3, 5, 20)
+LEASE_S = (2, 2, 30)
+BOOT_HOLD_S = (1, 3, 120)
+ANNOUNCE_REFRESH_S = (10, 100, 100)
+STALE_WAIT_S = (0, 60, 86400)
+PREFERRED_DELAY_MIN = (1, 10, 1440)
+#: Time to confirm settings that are saved on trial, s: (lowest, that of the pages, highest).
+CONFIRM_WITHIN_S = (10, 60, 3600)
+MAX_VIRTUAL_IPS = 2
+MAX_REFERENCES = 4
+#: Longest dict form as JSON, bytes: an offer to the peer holds two of them.
+MAX_SIZE = 256 * 1024
+
+
+@dataclass(frozen=True)
+class VirtualIP:
+    """An address that is always on the active gateway.
+
+    :param address: address and prefix length.
+    :param port: name of the network port on both gateways.
+    :param off_subnet: the operator ticked that the address need not lie in the port's own subnet.
+    :param virtual_mac: carry the address on a macvlan with a MAC of its own, so that a failover
+        changes no neighbour's cache (for networks whose equipment ignores or forbids announcements).
+    """
+
+    address: Interface
+    port: Text
+    off_subnet: bool = False
+    virtual_mac: bool = False
+
+
+@dataclass(frozen=True)
+class LinkEnd:
+    """Where a link ends on one gateway: its port and its own address there (with prefix length)."""
+
+    port: Text
+    address: Interface
+
+
+@dataclass(frozen=True)
+class Link:
+    """A pair of own addresses over which heartbeats go.
+
+    :param kind: ``sync`` and ``backup`` are cables between the two; ``service`` is a network with clients.
+    :param ends: by node id; one entry until the peer has joined, then two.
+    """
+
+    kind: LinkKind
+    ends: Annotated[Mapping[Text, LinkEnd], max_length(2)]
+
+
+@dataclass(frozen=True)
+class Node:
+    """One gateway. ``node_id`` is 32 hex digits; ``name`` is the display name."""
+
+    node_id: Text
+    name: Text
+
+
+@dataclass(frozen=True)
+class Advanced:
+    """Timing. Defaults suit a cable between two healthy machines.
+
+    :param heartbeat_ms: interval of heartbeats, ms.
+    :param ping_pongs: unanswered probes per path before a failover.
+    :param lease_s: kernel lifetime of a shared address without renewal, whole seconds.
+    :param boot_hold_s: how long a starting gateway listens before its first claim, s.
+    :param announce_refresh_s: period of the slow announcement refresh, s.
+    :param stale_wait_s: how much longer a gateway that starts alone listens if its data may be older than the other
+        one's, s; None: it then serves only on request.
+    :param references: addresses that a healthy gateway can reach.
+    :param preferred: node id of the gateway that takes over again once it is well; "": none.
+    :param preferred_delay_min: how long it must be well before, minutes.
+    """
+
+    heartbeat_ms: Integer = HEARTBEAT_MS[1]
+    ping_pongs: Integer = PING_PONGS[1]
+    lease_s: Integer = LEASE_S[1]
+    boot_hold_s: Integer = BOOT_HOLD_S[1]
+    announce_refresh_s: Integer = ANNOUNCE_REFRESH_S[1]
+    stale_wait_s: Annotated[Integer | None, OMIT_DEFAULT] = STALE_WAIT_S[1]
+    references: Annotated[tuple[Address, ...], max_length(MAX_REFERENCES)] = ()
+    preferred: Text = ""
+    preferred_delay_min: Integer = PREFERRED_DELAY_MIN[1]
+
+
+def _read_advanced(data: object) -> Advanced:
+    """Ignore the delay without a preferred gateway, so that the digest does not depend on it."""
+    given = read(Json, data)
+    if not given.get("preferred"):
+        given |= {"preferred": "", "preferred_delay_min": PREFERRED_DELAY_MIN[1]}
+    return read(Advanced, given)
+
+
+@dataclass(frozen=True)
+class Settings:
+    """Everything that an operator enters on *Network / Cluster settings*.
+
+    Fields added after protocol 1 are omitted while unused, so older digests stay valid. An older version drops them,
+    finds that the signature does not match, and refuses the settings.
+    """
+
+    cluster_id: Text
+    nodes: Annotated[tuple[Node, ...], max_length(2)]
+    virtual_ips: Annotated[tuple[VirtualIP, ...], max_length(MAX_VIRTUAL_IPS)]
+    links: Annotated[tuple[Link, ...], max_length(3)]
+    advanced: Annotated[Advanced, _read_advanced] = field(default_factory=Advanced)
+    networks: Annotated[tuple[Network, ...], max_length(MAX_NETWORKS), OMIT_DEFAULT] = ()
+    aliases: Annotated[tuple[Alias, ...], max_length(MAX_ALIASES), OMIT_DEFAULT] = ()
+    routes: Annotated[tuple[Route, ...], max_length(MAX_ROUTES), OMIT_DEFAULT] = ()
+    pppoe: Annotated[tuple[Connection, ...], max_length(MAX_CONNECTIONS), OMIT_DEFAULT] = ()
+    interfaces: Annotated[tuple[NetworkInterface, ...], max_length(MAX_INTERFACES), read_interfaces, OMIT_DEFAULT] = ()
+    notify: Annotated[tuple[Target, ...], max_length(MAX_TARGETS), OMIT_DEFAULT] = ()
+
+    @property
+    def protocol(self) -> int:
+        """The oldest protocol that can carry these settings (see :mod:`flask_hsmx_cluster.version`)."""
+        if any(target.protocol == URL_PROTOCOL for target in self.notify):
+            return URL_PROTOCOL
+        if self.advanced.preferred:
+            return 5
+        if self.notify or any(network.advertise or network.dns for network in self.networks):
+            return 4
+        if self.pppoe or self.interfaces:
+            return 3
+        waits_otherwise = self.advanced.stale_wait_s != STALE_WAIT_S[1]
+        return 2 if self.networks or self.aliases or self.routes or waits_otherwise else 1
+
+    def link(self, kind: LinkKind) -> Link | None:
+        """Return the link of a kind, or None."""
+        return next((link for link in self.links if link.kind == kind), None)
+
+    def peer_of(self, node_id: str) -> Node | None:
+        """Return the peer, or None while there is only one."""
+        return next((node for node in self.nodes if node.node_id != node_id), None)
+
+
+def to_dict(settings: Settings) -> SettingsJson:
+    """Return settings in the form used on the control socket, in peer messages, and by the CLI's ``--json``."""
+    data: SettingsJson = write(settings)
+    if not settings.advanced.preferred:
+        del data["advanced"]["preferred"], data["advanced"]["preferred_delay_min"]
+    return data
+
+
+def from_dict(data: object) -> Settings:
+    """Return settings from their dict form; anything malformed raises :class:`ChecksFailed`.
+
+    This checks types and sizes only. :func:`.rules.check` validates the content.
+    """
+    try:
+        return read(Settings, data)
+    except ValueError as error:
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    Sentence("The settings cannot be read: %(error)s", error=cause_of(error)[:200]),
+                    Sentence("Send them in the format that `flask cluster settings --json` shows."),
+                )
+            ]
+        ) from None
+
+
+def can_lock_out(before: Settings, after: Settings) -> bool:
+    """Return whether a change can cut somebody off from the pages: it touches an address, a route or a link."""
+    return _reachability(before) != _reachability(after)
+
+
+def _reachability(settings: Settings) -> Settings:
+    """Return settings without what cannot cut anybody off. So a new setting counts as risky until it is named here."""
+    return replace(
+        settings,
+        nodes=(),
+        advanced=Advanced(),
+        notify=(),
+        links=tuple(sorted(settings.links, key=lambda link: link.kind)),
+        networks=tuple(replace(network, name="") for network in settings.networks),
+        aliases=tuple(replace(alias, note="") for alias in settings.aliases),
+    )
+
+
+def timing_of(advanced: Advanced) -> Timing:
+    """Return the decision core's intervals."""
+    return Timing(
+        interval_s=advanced.heartbeat_ms / 1000,
+        round_probes=advanced.ping_pongs,
+        lease_s=float(advanced.lease_s),
+        boot_hold_s=float(advanced.boot_hold_s),
+        stale_wait_s=NEVER if advanced.stale_wait_s is None else float(advanced.stale_wait_s),
+        refresh_s=float(advanced.announce_refresh_s),
+    )
+
+
+def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
+    """Return port and address of the shared network through which a route goes; None if there is none."""
+    shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
+    return next(
+        (
+            (entry.port, entry.address)
+            for entry in shared
+            if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
+        ),
+        None,
+    )

@@ -1,0 +1,371 @@
+"""Settings revisions: how two gateways converge on the same settings, even after a disconnection.
+
+Pure logic. A gateway's :class:`RevisionState` is what it keeps on disk; each function returns the next state, to be
+stored in one transaction before anything depends on them. So a crash between any two steps leaves a state from
+which the next exchange goes on.
+
+*Two phases.* The author prepares on both gateways, applies at home, then tells the other to apply. Nobody
+applies what its author has not: a prepared revision found after a crash of the author can be dropped.
+
+*Absence.* With the peer absent the revision applies at home and is pending; :func:`merge` brings it
+over later. Edits of both since their last common revision are a conflict: the active gateway's stays in force on
+both, the other's is kept beside it until an operator chooses (:func:`draft` with ``overrules``).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import cached_property
+from typing import Annotated
+
+from ...errors import ClusterError
+from ..i18n.sentence import Sentence
+from ..values import REQUIRED, Constraint, Text, between, read
+from .json_form import OfferJson, RevisionJson
+from .keys import Key
+from .model import Settings
+from .model import from_dict as settings_from_dict
+from .model import to_dict as settings_to_dict
+
+#: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
+MAX_NUMBER = 2**31 - 1
+#: Number of stored ancestors. A gateway that missed more revisions reports a conflict, and loses nothing.
+MAX_LINEAGE = 64
+
+_Digest = Annotated[str, Constraint(lambda text: len(text) in (0, 64), "a digest")]
+_SIGNING_LABEL = b"hsmx-cluster settings revision 1\0"
+
+
+class RevisionRefused(ClusterError):
+    """A revision does not fit this gateway's, or its signature is not the cluster's.
+
+    :param reason: ``busy``, ``diverged``, ``conflict``, ``unknown``, ``signature`` or ``malformed``.
+    """
+
+    code = "revision"
+
+    def __init__(self, reason: str, message: str, remedy: str = "") -> None:
+        super().__init__(message, remedy)
+        self.reason = reason
+
+
+@dataclass(frozen=True)
+class Revision:
+    """One signed revision of the settings.
+
+    :param number: one more than its parent's, so that a later edit always has the higher one.
+    :param parent: digest of the revision that it was edited from; empty for the first.
+    :param merged: digest of the revision that it overrules, where it ended a conflict; else empty.
+    :param author: id of the node on which it was entered.
+    :param changed_at: wall time of the edit, ISO 8601, for people only.
+    :param key_id: cluster key of the signature.
+    """
+
+    number: Annotated[int, between(0, MAX_NUMBER)]
+    parent: _Digest
+    merged: _Digest
+    author: Text
+    author_name: Text
+    changed_at: Text
+    settings: Annotated[Settings, settings_from_dict]
+    key_id: Annotated[int, between(0, MAX_NUMBER), REQUIRED] = 0
+    signature: Annotated[bytes, REQUIRED] = b""
+
+    @cached_property
+    def digest(self) -> str:
+        """SHA-256 of everything but the signature, 64 hex digits."""
+        body = {name: value for name, value in self.to_dict().items() if name not in ("key_id", "signature")}
+        return hashlib.sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()
+
+    def signed(self, key: Key) -> Revision:
+        """Return the revision with a signature by a cluster key."""
+        signed = replace(self, key_id=key.key_id, signature=_signature(key, self.digest))
+        vars(signed)["digest"] = self.digest  # keeps the cached value: the signature is not part of it
+        return signed
+
+    def verify(self, keys: Sequence[Key]) -> None:
+        """Raise :class:`RevisionRefused` unless one of the cluster's keys signed it."""
+        for key in keys:
+            if key.key_id == self.key_id and hmac.compare_digest(self.signature, _signature(key, self.digest)):
+                return
+        raise RevisionRefused("signature", Sentence("The settings are not signed with this cluster's key."))
+
+    def to_dict(self) -> RevisionJson:
+        """Return the form that travels in sealed messages."""
+        return {
+            "number": self.number,
+            "parent": self.parent,
+            "merged": self.merged,
+            "author": self.author,
+            "author_name": self.author_name,
+            "changed_at": self.changed_at,
+            "settings": settings_to_dict(self.settings),
+            "key_id": self.key_id,
+            "signature": self.signature.hex(),
+        }
+
+    @classmethod
+    def from_dict(cls, data: object) -> Revision:
+        """Return a revision from its dict form; anything malformed raises a typed error."""
+        try:
+            return read(cls, data)
+        except ValueError:
+            raise RevisionRefused("malformed", Sentence("The settings revision cannot be read.")) from None
+
+
+@dataclass(frozen=True)
+class RevisionState:
+    """One gateway's current revisions.
+
+    :param applied: the revision in force.
+    :param lineage: digests of its ancestors, newest first, at most :data:`MAX_LINEAGE`.
+    :param prepared: accepted, to be applied when its author says so.
+    :param conflict: the revision that contradicts the one in force; shown until an operator chooses.
+    :param peer_digest: digest of the revision that the peer has confirmed; empty if unknown.
+    :param there: that revision, if it differs from ours. The peer is reachable over its links.
+    """
+
+    applied: Revision
+    lineage: tuple[str, ...] = ()
+    prepared: Revision | None = None
+    conflict: Revision | None = None
+    peer_digest: str = ""
+    there: Revision | None = None
+
+    @property
+    def pending(self) -> bool:
+        """Whether the peer has yet to confirm the revision in force."""
+        return self.peer_digest != self.applied.digest
+
+    def knows(self, digest: str) -> bool:
+        """Whether a revision is the one in force or one of its ancestors."""
+        return digest == self.applied.digest or digest in self.lineage
+
+
+@dataclass(frozen=True)
+class Offer:
+    """The revisions that a gateway sends to its peer."""
+
+    applied: Revision
+    lineage: tuple[str, ...]
+    conflict: Revision | None
+
+    def to_dict(self) -> OfferJson:
+        return {
+            "applied": self.applied.to_dict(),
+            "lineage": list(self.lineage),
+            "conflict": self.conflict.to_dict() if self.conflict else None,
+        }
+
+    @classmethod
+    def from_dict(cls, data: OfferJson, keys: Sequence[Key], known: Revision | None = None) -> Offer:
+        """Return an offer from its dict form with its signatures verified; else raise :class:`RevisionRefused`.
+
+        :param known: a revision that need not be parsed again. Most offers contain it, and parsing a thousand aliases
+            delays this process's heartbeats.
+        """
+        try:
+            lineage = read(tuple[_Digest, ...], data["lineage"])
+            same = known is not None and known.to_dict() == data["applied"]
+            applied = known if known is not None and same else Revision.from_dict(data["applied"])
+            conflict = Revision.from_dict(data["conflict"]) if data["conflict"] is not None else None
+        except (KeyError, TypeError, ValueError):
+            raise RevisionRefused("malformed", Sentence("The other gateway's revisions cannot be read.")) from None
+        if len(lineage) > MAX_LINEAGE or "" in lineage:
+            raise RevisionRefused("malformed", Sentence("The other gateway's revision history is invalid."))
+        applied.verify(keys)
+        if conflict:
+            conflict.verify(keys)
+        return cls(applied, lineage, conflict)
+
+
+class OfferVerdict(Enum):
+    """The outcome of :func:`merge`."""
+
+    SAME = "same"
+    """Both have the same revision in force."""
+    ADOPTED = "adopted"
+    """The peer's is a later one: it is in force here now."""
+    AHEAD = "ahead"
+    """Ours is a later one: the peer will adopt it."""
+    KEPT = "kept"
+    """Both were edited: ours stays in force, theirs is kept beside it."""
+    YIELDED = "yielded"
+    """Both were edited: the active gateway's is in force here now, ours is kept beside it."""
+
+
+def offer(revision_state: RevisionState) -> Offer:
+    """Return the offer for the peer."""
+    return Offer(revision_state.applied, revision_state.lineage, revision_state.conflict)
+
+
+def draft(
+    revision_state: RevisionState | None,
+    settings: Settings,
+    author: str,
+    author_name: str,
+    changed_at: str,
+    key: Key,
+    overrules: Revision | None = None,
+) -> Revision:
+    """Return a signed new revision on top of the one in force.
+
+    :param overrules: the conflicting revision, when this one ends the conflict.
+    """
+    number = 0
+    if revision_state is not None:
+        number = max(revision_state.applied.number, overrules.number if overrules else 0)
+    return Revision(
+        number=number + 1,
+        parent=revision_state.applied.digest if revision_state else "",
+        merged=overrules.digest if overrules else "",
+        author=author,
+        author_name=author_name,
+        changed_at=changed_at,
+        settings=settings,
+    ).signed(key)
+
+
+def prepare(revision_state: RevisionState, revision: Revision) -> RevisionState:
+    """Accept a revision that may be applied next. Repeating it changes nothing; an author's later one replaces
+    its earlier one.
+
+    :raises RevisionRefused: the other author has one prepared (``busy``), it was not edited from the one in force
+        (``diverged``), or there is a conflict that it does not end (``conflict``).
+    """
+    if revision_state.applied == revision or revision_state.prepared == revision:
+        return revision_state
+    if revision_state.prepared is not None and revision_state.prepared.author != revision.author:
+        raise RevisionRefused(
+            "busy",
+            Sentence("The settings are being changed on the other gateway right now."),
+            Sentence("Reload the settings, and repeat the change."),
+        )
+    parents = {revision.parent, revision.merged}
+    if revision_state.applied.digest not in parents:
+        raise RevisionRefused(
+            "diverged",
+            Sentence("The settings were changed on the other gateway meanwhile."),
+            Sentence("Reload the settings, and repeat the change."),
+        )
+    if revision_state.conflict is not None and revision_state.conflict.digest not in parents:
+        raise RevisionRefused(
+            "conflict",
+            Sentence("Both gateways were edited, and their settings conflict."),
+            Sentence("First choose which settings to keep."),
+        )
+    return replace(revision_state, prepared=revision)
+
+
+def apply(revision_state: RevisionState, digest: str) -> RevisionState:
+    """Put the prepared revision in force. Repeating it changes nothing.
+
+    :raises RevisionRefused: it is not the one prepared (``unknown``).
+    """
+    if revision_state.applied.digest == digest:
+        return revision_state
+    revision = revision_state.prepared
+    if revision is None or revision.digest != digest:
+        raise RevisionRefused("unknown", Sentence("The other gateway has not prepared this settings revision."))
+    parents = [parent for parent in (revision.parent, revision.merged) if parent]
+    lineage = (*parents, *(older for older in revision_state.lineage if older not in parents))
+    peer_revision = _find_by_digest(revision_state.peer_digest, revision_state.applied, revision_state.there)
+    return RevisionState(revision, lineage[:MAX_LINEAGE], peer_digest=revision_state.peer_digest, there=peer_revision)
+
+
+def abort(revision_state: RevisionState, digest: str) -> RevisionState:
+    """Drop the prepared revision, if it is this one."""
+    if revision_state.prepared is not None and revision_state.prepared.digest == digest:
+        return replace(revision_state, prepared=None)
+    return revision_state
+
+
+def drop_prepared(revision_state: RevisionState, author: str = "") -> RevisionState:
+    """Drop the prepared revision; with ``author``, only if that node prepared it.
+
+    Safe at any time: its author applies first, so if it is in force anywhere, :func:`merge` will bring it.
+    """
+    if revision_state.prepared is not None and author in ("", revision_state.prepared.author):
+        return replace(revision_state, prepared=None)
+    return revision_state
+
+
+def confirmed(revision_state: RevisionState, digest: str) -> RevisionState:
+    """Record the peer's applied revision."""
+    if revision_state.peer_digest == digest:
+        return revision_state
+    return replace(
+        revision_state, peer_digest=digest, there=_find_by_digest(digest, revision_state.there, revision_state.conflict)
+    )
+
+
+def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
+    """Bring this gateway's revisions together with the other's.
+
+    :param leading: True if this gateway is the active one, False if the other is, None if that is not clear: then
+        each keeps its own in force and both show the conflict.
+    """
+    same = peer_offer.applied.digest == revision_state.applied.digest
+    revision_state = replace(
+        revision_state, peer_digest=peer_offer.applied.digest, there=None if same else peer_offer.applied
+    )
+    if same:
+        return replace(revision_state, conflict=_open_conflict(revision_state, peer_offer)), OfferVerdict.SAME
+    if revision_state.applied.digest in peer_offer.lineage:
+        adopted = replace(_adopt(revision_state, peer_offer), conflict=revision_state.conflict)
+        return replace(adopted, conflict=_open_conflict(adopted, peer_offer)), OfferVerdict.ADOPTED
+    if peer_offer.applied.digest in revision_state.lineage:
+        return revision_state, OfferVerdict.AHEAD
+    if leading is False:
+        return replace(_adopt(revision_state, peer_offer), conflict=revision_state.applied), OfferVerdict.YIELDED
+    return replace(revision_state, prepared=None, conflict=peer_offer.applied), OfferVerdict.KEPT
+
+
+def _adopt(revision_state: RevisionState, peer_offer: Offer) -> RevisionState:
+    return RevisionState(peer_offer.applied, peer_offer.lineage, peer_digest=revision_state.peer_digest)
+
+
+def _find_by_digest(digest: str, *known: Revision | None) -> Revision | None:
+    return next((revision for revision in known if revision is not None and revision.digest == digest), None)
+
+
+def _open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
+    """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
+
+    One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
+    """
+    known = (revision_state.conflict, peer_offer.conflict)
+    unresolved = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
+    return max(unresolved, key=lambda revision: (revision.number, revision.digest), default=None)
+
+
+def chosen(revision_state: RevisionState, keep: str, node_id: str) -> Settings:
+    """Return the settings to keep.
+
+    :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for what was entered on the other.
+    :raises RevisionRefused: there is no conflict (``conflict``).
+    """
+    if revision_state.conflict is None:
+        raise RevisionRefused("conflict", Sentence("There is nothing to choose: both gateways have the same settings."))
+    return (
+        revision_state.conflict
+        if conflict_is_mine(revision_state, node_id) == (keep == "mine")
+        else revision_state.applied
+    ).settings
+
+
+def conflict_is_mine(revision_state: RevisionState, node_id: str) -> bool:
+    """Whether ``mine`` means the conflicting revision. False if both revisions have the same author."""
+    return (
+        revision_state.conflict is not None
+        and revision_state.conflict.author == node_id != revision_state.applied.author
+    )
+
+
+def _signature(key: Key, digest: str) -> bytes:
+    return hmac.digest(key.secret, _SIGNING_LABEL + digest.encode(), "sha256")

@@ -1,0 +1,1 @@
+"""The node store: this gateway's persistent state in SQLite."""

@@ -1,0 +1,39 @@
+"""Finds the user behind an event of the heartbeat loop, which runs in its own thread and knows no users."""
+
+from __future__ import annotations
+
+from ..decision import reasons
+from ..decision.model import HandoverReason
+from ..linux.clock import boot_time_s
+from ..rpc import user
+
+#: How long after a request its events are expected, s.
+EVENT_TIMEOUT_S = 15.0
+_ROLES = ("active", "passive")
+_REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
+#: The kinds of events that each action of the heartbeat loop causes.
+KINDS = {
+    "failover": (*_ROLES, "handover_failed"),
+    "maintenance": (*_ROLES, "handover_failed", "maintenance"),
+    "take_over": ("active", "hold_ended"),
+    "restart": ("restart",),
+}
+
+
+class Attribution:
+    """Remembers who has just asked for an action. Each expected event gets the name once."""
+
+    def __init__(self) -> None:
+        self._expected: dict[str, tuple[str, str, float]] = {}  # by kind: user, action, deadline
+
+    def expect(self, action: str) -> None:
+        """Note that the present user asks for an action, on this gateway or on the other."""
+        for kind in KINDS.get(action, ()):
+            self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
+
+    def user_of(self, kind: str, text: str) -> str:
+        """Return the name of the user who caused an event; empty if nobody did."""
+        name, action, until = self._expected.pop(kind, ("", "", 0.0))
+        # A fault may move the role just after a request was refused.
+        by_fault = kind in _ROLES and action != "take_over" and not reasons.is_due_to(text, *_REQUESTED)
+        return user.current() or ("" if by_fault or boot_time_s() > until else name)

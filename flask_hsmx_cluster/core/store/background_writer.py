@@ -1,0 +1,120 @@
+"""Writes terms and events in a background thread. An fsync can take 100 ms, too long for the heartbeat loop.
+
+An event that cannot be written is lost. State on which a restarted agent bases decisions is retried until it is on
+disk: a full disk may recover, and the old value would be wrong.
+"""
+
+from __future__ import annotations
+
+import logging
+import queue
+import threading
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol
+
+from ...errors import ClusterError
+from ..health import log as event_log
+from ..health.data_freshness import DataFreshness
+from ..linux.clock import boot_time_s
+from ..logs import Trouble
+
+log = logging.getLogger(__name__)
+#: Jobs that may wait; more are dropped (events) and counted, never waited for.
+MAX_WAITING = 1000
+#: Retry interval of failed writes, s.
+RETRY_INTERVAL_S = 5.0
+
+
+class Terms(Protocol):
+    def reserve(self, counter: int) -> None: ...
+
+    def highest_reserved(self) -> int: ...
+
+
+class Store(Protocol):
+    """The part of the node store that the heartbeat loop uses."""
+
+    @property
+    def terms(self) -> Terms: ...
+    def data_freshness(self) -> DataFreshness: ...
+    def save_data_freshness(self, data_freshness: DataFreshness) -> None: ...
+    def peer_macs(self) -> dict[str, str]: ...
+    def remember_peer_macs(self, macs: Mapping[str, str]) -> None: ...
+    def count_takeover(self) -> None: ...
+    def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> Any: ...
+
+
+class StoreWriter:
+    """Runs jobs one after the other on a thread of its own."""
+
+    def __init__(self, store: Store) -> None:
+        self.store = store
+        self.dropped = 0
+        self.reserved = 0  #: highest term that this process has reserved on disk
+        self._callbacks: dict[str, Callable[[], Any]] = {}
+        self._until_written: dict[str, Callable[[], Any]] = {}
+        self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MAX_WAITING)
+        self._trouble = Trouble(log, "What the next agent needs can be written again")
+        self._thread = threading.Thread(target=self._run, name="store writer", daemon=True)
+        self._thread.start()
+
+    def do(self, job: Callable[[], Any]) -> None:
+        """Queue a job; never blocks."""
+        try:
+            self._jobs.put_nowait(job)
+        except queue.Full:
+            self.dropped += 1
+
+    def keep(self, name: str, job: Callable[[], Any]) -> None:
+        """Queue a job that is retried until it succeeds, or until a later job of the same name replaces it."""
+        self._until_written[name] = job
+        self.do(lambda: self._attempt(name))
+
+    def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
+        """Queue an event for the log that people read."""
+        event_log.event(kind, severity, text, evidence)
+        if kind in self._callbacks:
+            self.do(self._callbacks[kind])  # first, because the disk may be slow
+        self.do(lambda: self.store.store_event(kind, severity, text, list(evidence)))
+
+    def when(self, kind: str, call: Callable[[], Any]) -> None:
+        """Register a callback for one kind of event. It runs in the writer's thread."""
+        self._callbacks[kind] = call
+
+    def close(self, timeout_s: float = 2.0) -> None:
+        """Finish the queued jobs, retry failed writes once, then stop."""
+        self._jobs.put(None)
+        self._thread.join(timeout_s)
+
+    def _run(self) -> None:
+        again_at = boot_time_s() + RETRY_INTERVAL_S
+        running = True
+        while running:
+            if boot_time_s() >= again_at:  # also while busy: a full disk causes many events
+                self._retry_failed()
+                again_at = boot_time_s() + RETRY_INTERVAL_S
+            try:
+                job = self._jobs.get(timeout=max(0.0, again_at - boot_time_s()) if self._until_written else None)
+            except queue.Empty:
+                continue
+            running = job is not None
+            self._write(job or self._retry_failed)
+
+    def _retry_failed(self) -> None:
+        for name in tuple(self._until_written):
+            self._attempt(name)
+
+    def _attempt(self, name: str) -> None:
+        job = self._until_written.pop(name, None)
+        if job is not None and not self._write(job):
+            self._until_written.setdefault(name, job)  # unless a later job has replaced it
+
+    def _write(self, job: Callable[[], Any]) -> bool:
+        try:
+            job()
+        except Exception as error:
+            text = f"What the next agent needs cannot be written yet: {error}"
+            self._trouble.failed(text, unexpected=not isinstance(error, ClusterError))
+            return False
+        self._trouble.over()
+        return True

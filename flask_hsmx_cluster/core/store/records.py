@@ -1,0 +1,134 @@
+"""Settings revisions and events as rows of the node store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from dataclasses import fields
+from itertools import product
+from typing import Any, TypeVar
+
+from sqlalchemy import Table, insert, inspect, select
+from sqlalchemy.orm import Session, class_mapper
+
+from ... import models as m
+from ..health.events import EventJson
+from ..i18n.sentence import keys_in, restored
+from ..logs import plain_event
+from ..rpc.user import cleaned
+from ..settings.model import Settings
+from ..settings.revisions import Revision
+from ..values import Json, read
+
+Row = TypeVar("Row", bound=m.Base)
+#: Text columns that hold a list, one item per line.
+_LINE_COLUMNS = {"recipients", "names"}
+
+
+def to_rows(model: type[Row], items: list[Json]) -> list[Row]:
+    """Return the rows of dict forms, which it consumes. A list becomes child rows, or the lines of a text column."""
+    mapper = class_mapper(model)
+    for child, data in product(mapper.relationships, items):
+        numbered = [{**item, "position": at} for at, item in enumerate(data.get(child.key, ()))]
+        data[child.key] = to_rows(child.mapper.class_, numbered)
+    for name, data in product(_LINE_COLUMNS.intersection(mapper.columns.keys()), items):
+        data[name] = "\n".join(data[name])
+    return [model(**data) for data in items]
+
+
+def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
+    """Return the dict forms of rows; the inverse of :func:`to_rows`."""
+    mapper = class_mapper(model)
+    names = [attribute.key for attribute in mapper.attrs if attribute.key not in ("revision", "position")]
+    items = [{name: getattr(row, name) for name in names} for row in rows]
+    for child, data in product(mapper.relationships, items):
+        data[child.key] = from_rows(child.mapper.class_, data[child.key])
+    for name, data in product(_LINE_COLUMNS.intersection(names), items):
+        data[name] = data[name].split("\n") if data[name] else []
+    return items
+
+
+def revision_row(revision: Revision) -> m.SettingsRevision:
+    """Return the rows of a revision. The tables are flatter than the dict form, and omit no default."""
+    data: Json = dict(revision.to_dict())
+    data |= data.pop("settings")
+    references = [{"address": address} for address in data.pop("advanced")["references"]]
+    data |= vars(revision.settings.advanced) | {"references": references}
+    for link in data["links"]:
+        link["ends"] = [{"node_id": node, **end} for node, end in link["ends"].items()]
+    for network in data.get("networks", ()):
+        network.setdefault("advertise", "")
+    data["interfaces"] = [
+        {"port": entry["port"], "apart": entry["apart"], "node_id": node, "address": address}
+        for entry in data.get("interfaces", ())
+        for node, own in entry["addresses"].items()
+        for address in own
+    ]
+    return to_rows(m.SettingsRevision, [{**data, "digest": revision.digest, "signature": revision.signature}])[0]
+
+
+def revision_from_row(row: m.SettingsRevision) -> Revision:
+    """Return the revision stored in a row and its children.
+
+    :raises ValueError: a value is malformed.
+    """
+    [data] = from_rows(m.SettingsRevision, [row])
+    data["references"] = [reference["address"] for reference in data["references"]]
+    for link in data["links"]:
+        link["ends"] = {end["node_id"]: end for end in link["ends"]}
+    ports: Json = {}
+    for own in data["interfaces"]:
+        entry = ports.setdefault(own["port"], {**own, "addresses": {}})
+        entry["addresses"].setdefault(own["node_id"], []).append(own["address"])
+    data["settings"] = read(Settings, {**data, "advanced": data, "interfaces": list(ports.values())})
+    return Revision(**{field.name: data[field.name] for field in fields(Revision)})
+
+
+def insert_optional(session: Session, table: Table, **values: Any) -> None:
+    """Add a row to an optional table, unless it has one with that key."""
+    table.create(session.connection(), checkfirst=True)
+    session.execute(insert(table).prefix_with("OR IGNORE").values(**values))
+
+
+def optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
+    """Return rows of an optional table."""
+    return session.execute(select(table).where(*where)).all() if exists(session, table) else ()
+
+
+def exists(session: Session, table: Table) -> bool:
+    """Return whether an optional table was made."""
+    return inspect(session.connection()).has_table(table.name)
+
+
+def store_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
+    """Store the keys and values of an event's sentences, and its user."""
+    if keys := keys_in(texts):
+        insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
+    if user:
+        insert_optional(session, m.EVENT_USERS, event=event, user=user)
+
+
+def events_from(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
+    """Return events, given newest first, as the verb ``events`` shows them."""
+    events: dict[int, EventJson] = {
+        row.id: {
+            "id": row.id,
+            "at": row.at,
+            "kind": row.kind,
+            "severity": row.severity,
+            "text": row.text,
+            "evidence": [item.text for item in row.evidence],
+            "node": row.node,
+            "user": "",
+        }
+        for row in rows
+    }
+    span = min(events, default=0), max(events, default=0)
+    for event, keys in optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
+        with suppress(KeyError, TypeError, ValueError):  # the English text is enough
+            events[event] = restored(events[event], json.loads(keys))
+    for event, name in optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
+        if event in events:
+            events[event]["user"] = cleaned(name)
+    return [plain_event(event) for event in events.values()]

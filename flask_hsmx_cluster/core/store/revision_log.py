@@ -1,0 +1,100 @@
+"""The part of the node store that holds former revisions, who made them, and the revisions on trial."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from sqlalchemy import delete, select
+from sqlalchemy.orm import Session
+
+from ... import models as m
+from ..i18n.sentence import Sentence
+from ..rpc import user
+from ..settings.revisions import Revision
+from .records import exists, insert_optional, optional_rows, revision_from_row
+from .sqlite import StoreFile, damaged
+
+
+@dataclass(frozen=True)
+class Origin:
+    """Who made a revision.
+
+    :param automatic: the agent made it, because the revision before it was not confirmed.
+    """
+
+    user: str = ""
+    automatic: bool = False
+
+
+class RevisionLog:
+    """Reads the revisions that are kept, and stores what is known about them besides their signed content."""
+
+    def __init__(self, file: StoreFile) -> None:
+        self._file = file
+
+    def kept_revisions(self, digests: Sequence[str]) -> dict[int, str]:
+        """Return the digests of those revisions that are kept, by number. Of two with one number, the first counts."""
+        table = m.SettingsRevision
+        with self._file.session() as session:
+            numbers = {digest: number for digest, number in session.execute(select(table.digest, table.number))}
+        return {numbers[digest]: digest for digest in reversed(digests) if digest in numbers}
+
+    def revision(self, digest: str) -> Revision:
+        """Return a revision that is kept."""
+        with self._file.session() as session:
+            return self.read(session, digest)
+
+    def read(self, session: Session, digest: str) -> Revision:
+        row = session.get(m.SettingsRevision, digest)
+        if row is None:
+            raise damaged(self._file.path, Sentence("a settings revision is missing"))
+        try:
+            revision = revision_from_row(row)
+        except ValueError as error:
+            raise damaged(
+                self._file.path, Sentence("a settings revision cannot be read: %(error)s", error=error)
+            ) from None
+        if revision.digest != digest:
+            raise damaged(self._file.path, Sentence("a settings revision does not match its digest"))
+        return revision
+
+    def origin(self, digest: str) -> Origin:
+        """Return who made a revision, as far as that is known."""
+
+        def read(session: Session) -> Origin:
+            rows = optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
+            return Origin(user.cleaned(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
+
+        return self._file.cached(f"origin {digest}", read)
+
+    def note_origin(self, digest: str, origin: Origin) -> None:
+        """Store who made a revision, unless that is known already or the revision is not kept."""
+        if origin != Origin() and self.origin(digest) == Origin():
+            with self._file.invalidating_session() as session:
+                if session.get(m.SettingsRevision, digest) is not None:
+                    insert_optional(session, m.REVISION_ORIGINS, revision=digest, **vars(origin))
+
+    @staticmethod
+    def note_user(session: Session, revision: Revision) -> None:
+        """Store the present user as the one who made a new revision."""
+        if user.current():
+            session.flush()
+            insert_optional(session, m.REVISION_ORIGINS, revision=revision.digest, **vars(Origin(user.current())))
+
+    def trials(self) -> list[str]:
+        """Return the revisions on trial, each as JSON."""
+        with self._file.session() as session:
+            return [row.trial for row in optional_rows(session, m.SETTINGS_TRIAL)]
+
+    def set_trials(self, trials: Sequence[str]) -> None:
+        """Replace the revisions on trial."""
+        with self._file.session() as session:
+            self.forget_trials(session)
+            for trial in trials:
+                insert_optional(session, m.SETTINGS_TRIAL, trial=trial)
+
+    @staticmethod
+    def forget_trials(session: Session) -> None:
+        if exists(session, m.SETTINGS_TRIAL):
+            session.execute(delete(m.SETTINGS_TRIAL))

@@ -1,0 +1,541 @@
+"""The node store: this gateway's persistent state. It is never replicated.
+
+Thread-safe. The heartbeat loop must not call it: an fsync can take 100 ms.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+from uuid import uuid4
+
+from sqlalchemy import delete, select
+from sqlalchemy.orm import Session
+
+from ... import models as m
+from ..agent_config import AgentConfig
+from ..health import log as event_log
+from ..health.data_freshness import DataFreshness
+from ..health.events import EventJson
+from ..i18n.sentence import Sentence
+from ..linux.clock import Moment, machine_boot_id, wall_time
+from ..logs import Trouble, plain_line
+from ..settings.keys import Key
+from ..settings.revisions import Revision, RevisionRefused, RevisionState
+from ..values import PortNumber, between, max_length
+from .attribution import Attribution
+from .records import events_from, revision_from_row, revision_row, store_details
+from .revision_log import RevisionLog
+from .sqlite import StoreError, StoreFile, damaged
+from .takeovers import TakeoverCounts
+from .terms import TermCounter
+
+log = logging.getLogger(__name__)
+
+FILE_NAME = "node.sqlite"
+#: Old revisions that are kept in addition to those in use.
+MAX_REVISIONS = 50
+MAX_MACS = 64
+MAX_RETIRED_KEYS = 8
+MAX_EVIDENCE = 20
+MAX_TEXT = 500
+
+#: Tables that are cleared on leaving the cluster, in foreign-key order.
+_CLUSTER_TABLES: tuple[type[m.Base], ...] = (
+    m.ClusterKey,
+    m.RetiredKey,
+    m.RevisionHead,
+    m.RevisionAncestor,
+    m.SettingsRevision,
+    m.Peer,
+    m.PeerMac,
+    m.Joining,
+    m.Pairing,
+    m.Maintenance,
+    m.DataStanding,
+    m.Guide,
+)
+
+
+@dataclass(frozen=True)
+class PeerInfo:
+    """The peer's latest report about itself."""
+
+    refuses_unknown_keys = True
+
+    node_id: Annotated[str, max_length(128)]
+    name: Annotated[str, max_length(128)]
+    firmware: Annotated[str, max_length(128)]
+    version: Annotated[str, max_length(128)]
+    protocol: Annotated[int, between(0, 65535)]
+    http_port: PortNumber
+
+
+@dataclass(frozen=True)
+class PairingState:
+    """The current one-time pairing code.
+
+    :param code_hash: derived from the code; the code itself is never stored.
+    :param expires_at_s: on the boot-time clock, s.
+    :param joiner: node id that used the code; empty as long as nobody did.
+    """
+
+    code_hash: bytes
+    expires_at_s: float
+    joiner: str = ""
+
+
+def machine_id(state_dir: Path) -> str:
+    """Return the machine's id: ``machine-id`` in the state directory if there is one, else the system's, or ''."""
+    for path in (state_dir / "machine-id", Path("/etc/machine-id")):
+        try:
+            return path.read_text().strip()
+        except OSError:
+            continue
+    return ""
+
+
+class NodeStore:
+    """Identity, keys, settings revisions and events of this gateway.
+
+    :param path: the database file.
+    :param node_name: recorded with events.
+    :raises StoreError: it is damaged, of a later schema, or cannot be opened.
+    """
+
+    def __init__(self, path: Path, node_name: str = "") -> None:
+        self.path = path
+        self.file = StoreFile(path)
+        self.revisions = RevisionLog(self.file)
+        self.terms = TermCounter(self.file)
+        self.node_name = node_name
+        self._stored_peer: PeerInfo | None = None
+        self.attribution = Attribution()
+        self.takeovers = TakeoverCounts(self.file.session)
+        self.recorded = 0  # events since the start, so that pollers need not read the disk
+        self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
+
+    @classmethod
+    def open(cls, config: AgentConfig) -> NodeStore:
+        """Return the node store in the state directory of a configuration."""
+        return cls(Path(config.state_dir) / FILE_NAME, config.node_name)
+
+    def close(self) -> None:
+        self.file.close()
+
+    def check_integrity(self) -> None:
+        """Read everything on which a membership depends.
+
+        :raises StoreError: a part is unreadable or invalid.
+        """
+        self.file.check_column_types()
+        with self.file.session() as session:
+            known = session.get(m.Identity, 1) is not None
+            session.scalars(select(m.IdentityMac.mac)).all()
+        _ = (
+            self.node_id if known else "",
+            self.keys(),
+            self.retired_keys(),
+            self.revision_state(),
+            self.peer(),
+            self.pairing(),
+            self.terms.highest_reserved(),
+            self.data_freshness(),
+            self.joining(),
+            self.maintenance_until(),
+            self.peer_macs(),
+            self.takeovers.counts(),
+        )
+        if (revision_state := self.revision_state()) is not None:
+            try:  # with a corrupt key, the peer's messages would be refused
+                revision_state.applied.verify(self.keys())
+            except RevisionRefused:
+                raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
+        elif not self.keys():  # the agent may have been killed as it left its cluster
+            self.file.empty_wal()
+
+    # -- identity ---------------------------------------------------------------------------------------------
+
+    def identify(self, machine: str, macs: Mapping[str, str]) -> bool:
+        """Return whether the store was written on this machine. A new store is bound to this machine.
+
+        False means a cloned or moved disk: another machine id, or not one of the known cards is present any more, or
+        yet. No card present at all (drivers not loaded yet) is no mismatch.
+
+        New cards of a known machine that cannot be written, as on a full disk, are noted another time.
+
+        :param machine: the machine id, '' if there is none.
+        :param macs: MACs of this machine's network cards, by port name.
+        """
+        with self.file.invalidating_session() as session:
+            identity = session.get(m.Identity, 1)
+            if identity is None:
+                self._create_identity(session, machine, macs)
+                return True
+            if identity.machine_digest != _machine_digest(machine):
+                return False
+            known = set(session.scalars(select(m.IdentityMac.mac)))
+            if known and macs and not known & {mac.lower() for mac in macs.values()}:
+                return False
+        try:
+            with self.file.session() as session:
+                self._remember_macs(session, macs, MAX_MACS - len(known))
+        except StoreError as error:
+            self._trouble.failed(f"New network cards are not noted yet: {error.message}")
+        return True
+
+    def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
+        """Make this machine a gateway of its own, with a new node id and no cluster."""
+        self.forget_cluster()
+        with self.file.invalidating_session() as session:
+            session.execute(delete(m.Identity))
+            session.execute(delete(m.IdentityMac))
+            self._create_identity(session, machine, macs)
+
+    @staticmethod
+    def _create_identity(session: Session, machine: str, macs: Mapping[str, str]) -> None:
+        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_machine_digest(machine)))
+        NodeStore._remember_macs(session, macs, MAX_MACS)
+
+    @staticmethod
+    def _remember_macs(session: Session, macs: Mapping[str, str], limit: int) -> None:
+        for port, mac in list(macs.items())[: max(limit, 0)]:
+            session.merge(m.IdentityMac(mac=mac.lower(), port=port[:32]))
+
+    @property
+    def node_id(self) -> str:
+        """This gateway's id, 32 hex digits; :meth:`identify` comes first."""
+
+        def read(session: Session) -> str:
+            identity = session.get(m.Identity, 1)
+            if identity is None:
+                raise StoreError(Sentence("This gateway has no identity yet."), Sentence("Start the agent."))
+            if re.fullmatch("[0-9a-f]{32}", identity.node_id) is None:
+                raise damaged(self.path, Sentence("its node id cannot be read"))
+            return identity.node_id
+
+        return self.file.cached("node_id", read)
+
+    # -- cluster ----------------------------------------------------------------------------------------------
+
+    def keys(self) -> tuple[Key, ...]:
+        """Return the cluster's keys; the first signs."""
+
+        def read(session: Session) -> tuple[Key, ...]:
+            rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
+            return tuple(Key(row.key_id, row.secret) for row in rows)
+
+        return self.file.cached("keys", read)
+
+    def retired_keys(self) -> tuple[Key, ...]:
+        """Return the keys that the cluster had before, newest first. Gateways that were replaced know them still."""
+        return self.file.cached("retired_keys", self._read_retired_keys)
+
+    @staticmethod
+    def _read_retired_keys(session: Session) -> tuple[Key, ...]:
+        rows = session.scalars(select(m.RetiredKey).order_by(m.RetiredKey.position))
+        return tuple(Key(row.key_id, row.secret) for row in rows)
+
+    def retire_own_keys(self) -> None:
+        """Record that this gateway was replaced. If the write fails, the cache keeps that until the next change."""
+        with self.file.lock:
+            retired = (*self.keys(), *self.retired_keys())
+            try:
+                with self.file.invalidating_session() as session:
+                    self._write_retired_keys(session, retired)
+            except StoreError as error:
+                log.warning("That this gateway was replaced is not stored yet: %s", error.message)
+                self.file.cache["retired_keys"] = retired
+
+    def revision_state(self) -> RevisionState | None:
+        """Return the settings revisions of this gateway, or None outside of a cluster."""
+
+        def read(session: Session) -> RevisionState | None:
+            head = session.get(m.RevisionHead, 1)
+            if head is None or head.applied is None:
+                return None
+            lineage = session.scalars(select(m.RevisionAncestor.digest).order_by(m.RevisionAncestor.position))
+            return RevisionState(
+                self.revisions.read(session, head.applied),
+                tuple(lineage),
+                self.revisions.read(session, head.prepared) if head.prepared else None,
+                self.revisions.read(session, head.conflict) if head.conflict else None,
+                head.peer_digest,
+                self._read_peer_revision(session, head),
+            )
+
+        return self.file.cached("heads", read)
+
+    def save_revision_state(self, revision_state: RevisionState, keys: Sequence[Key] | None = None) -> None:
+        """Store the settings revisions, and the keys if given, in one transaction."""
+        with self.file.invalidating_session() as session:
+            self._write_revision_state(session, revision_state)
+            if keys is not None:
+                self._write_keys(session, keys)
+            self._forget_old_revisions(session)
+
+    @staticmethod
+    def _write_revision_state(session: Session, revision_state: RevisionState) -> None:
+        for revision in (
+            revision_state.applied,
+            revision_state.prepared,
+            revision_state.conflict,
+            revision_state.there,
+        ):
+            if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
+                row = revision_row(revision)
+                try:
+                    intact = revision_from_row(row).digest == revision.digest
+                except ValueError:
+                    intact = False
+                if not intact:  # the next read would report a damaged store
+                    raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
+                session.add(row)
+                RevisionLog.note_user(session, revision)
+        session.flush()
+        session.merge(
+            m.RevisionHead(
+                id=1,
+                applied=revision_state.applied.digest,
+                prepared=revision_state.prepared.digest if revision_state.prepared else None,
+                conflict=revision_state.conflict.digest if revision_state.conflict else None,
+                peer_digest=revision_state.peer_digest,
+            )
+        )
+        session.execute(delete(m.RevisionAncestor))
+        session.add_all(m.RevisionAncestor(position=at, digest=item) for at, item in enumerate(revision_state.lineage))
+
+    @staticmethod
+    def _write_keys(session: Session, keys: Sequence[Key]) -> None:
+        """Store the keys; former ones are retired in the same transaction."""
+        rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
+        former = [key for row in rows if (key := Key(row.key_id, row.secret)) not in keys]
+        NodeStore._write_retired_keys(session, (*former, *NodeStore._read_retired_keys(session)))
+        session.execute(delete(m.ClusterKey))
+        session.flush()
+        session.add_all(m.ClusterKey(key_id=key.key_id, position=at, secret=key.secret) for at, key in enumerate(keys))
+
+    @staticmethod
+    def _write_retired_keys(session: Session, keys: Sequence[Key]) -> None:
+        session.execute(delete(m.RetiredKey))
+        kept = list(dict.fromkeys(keys))[:MAX_RETIRED_KEYS]
+        session.add_all(m.RetiredKey(position=at, key_id=key.key_id, secret=key.secret) for at, key in enumerate(kept))
+
+    def forget_cluster(self) -> None:
+        """Leave the cluster: its keys, settings and codes are gone. The node id and the events stay."""
+        with self.file.invalidating_session() as session:
+            for table in _CLUSTER_TABLES:
+                session.execute(delete(table))
+            self.revisions.forget_trials(session)
+            self.terms.reset_if_exhausted(session)
+            self.takeovers.forget(session)
+        self.file.empty_wal()
+
+    def joining(self) -> tuple[Revision, str, int] | None:
+        """Return the revision of a join whose last answer is missing, with the address and port to ask."""
+
+        def read(session: Session) -> tuple[Revision, str, int] | None:
+            row = session.get(m.Joining, 1)
+            head = session.get(m.RevisionHead, 1)
+            if row is None or head is None or head.prepared is None:
+                return None
+            return self.revisions.read(session, head.prepared), row.address, self._http_port(row)
+
+        return self.file.cached("joining", read)
+
+    def begin_joining(
+        self,
+        revision: Revision,
+        keys: Sequence[Key],
+        retired: Sequence[Key],
+        peer: PeerInfo,
+        address: str,
+        http_port: int,
+    ) -> None:
+        """Store the agreed join, before the commit is sent to the peer."""
+        self.forget_cluster()
+        with self.file.invalidating_session() as session:
+            session.add(revision_row(revision))
+            session.flush()
+            session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
+            session.add(m.Joining(id=1, address=address, http_port=http_port))
+            self._write_keys(session, keys)
+            self._write_retired_keys(session, retired)
+            session.add(m.Peer(id=1, **vars(peer)))
+
+    def finish_joining(self, revision_state: RevisionState) -> None:
+        """Apply the agreed settings."""
+        with self.file.invalidating_session() as session:
+            self._write_revision_state(session, revision_state)
+            session.execute(delete(m.Joining))
+            self.revisions.note_user(session, revision_state.applied)
+
+    def peer(self) -> PeerInfo | None:
+        """Return the peer's latest report about itself."""
+        return self.file.cached("peer", self._read_peer)
+
+    def _read_peer(self, session: Session) -> PeerInfo | None:
+        row = session.get(m.Peer, 1)
+        if row is None:
+            return None
+        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
+
+    def set_peer(self, peer: PeerInfo | None) -> None:
+        """Store the peer's information if it has changed."""
+        with self.file.session() as session:
+            self.file.cache.pop("peer", None)
+            if self._read_peer(session) == peer:
+                return
+            session.execute(delete(m.Peer))
+            if peer is not None:
+                session.add(m.Peer(id=1, **vars(peer)))
+
+    def note_peer(self, peer: PeerInfo) -> None:
+        """Store the information sent with each request. If the write fails, cache them and retry with the next one."""
+        with self.file.lock:
+            if self.file.cache.get("peer") == peer == self._stored_peer:
+                return  # else each request would cost a write to the disk
+            try:
+                self._stored_peer = None
+                self.set_peer(peer)
+                self.file.cache["peer"] = self._stored_peer = peer
+            except StoreError as error:
+                self._trouble.failed(f"What {peer.name} tells about itself is not stored yet: {error.message}")
+                self.file.cache["peer"] = peer
+
+    def peer_macs(self) -> dict[str, str]:
+        """Return the MACs of the peer's virtual-IP ports, by port name."""
+        with self.file.session() as session:
+            macs = {row.port: row.mac for row in session.scalars(select(m.PeerMac))}
+        if not all(re.fullmatch("[0-9a-f]{2}(:[0-9a-f]{2}){5}", mac, re.ASCII) for mac in macs.values()):
+            raise damaged(self.path, Sentence("the other gateway's MAC cannot be read"))
+        return macs
+
+    def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
+        """Store the MACs that the peer signed, so that its ARP replies are recognised after a restart."""
+        with self.file.session() as session:
+            session.execute(delete(m.PeerMac))
+            session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
+
+    def _http_port(self, row: m.Peer | m.Joining) -> int:
+        if not 0 < row.http_port < 65536:
+            raise damaged(self.path, Sentence("the other gateway's TCP port is invalid"))
+        return row.http_port
+
+    def _read_peer_revision(self, session: Session, head: m.RevisionHead) -> Revision | None:
+        """Return the peer's applied revision, if it is known and differs from ours."""
+        if head.peer_digest == head.applied or session.get(m.SettingsRevision, head.peer_digest) is None:
+            return None
+        return self.revisions.read(session, head.peer_digest)
+
+    @staticmethod
+    def _forget_old_revisions(session: Session) -> None:
+        head = session.get_one(m.RevisionHead, 1)
+        used = [digest for digest in (head.applied, head.prepared, head.conflict, head.peer_digest) if digest]
+        newest = select(m.SettingsRevision.digest).order_by(m.SettingsRevision.number.desc()).limit(MAX_REVISIONS)
+        session.execute(
+            delete(m.SettingsRevision).where(
+                m.SettingsRevision.digest.not_in(used), m.SettingsRevision.digest.not_in(newest)
+            )
+        )
+
+    # -- pairing ----------------------------------------------------------------------------------------------
+
+    def pairing(self) -> PairingState | None:
+        """Return the current pairing code. A code from an earlier boot is invalid, because its age is unknown."""
+
+        def read(session: Session) -> PairingState | None:
+            row = session.get(m.Pairing, 1)
+            if row is None or row.boot_id != machine_boot_id():
+                return None
+            return PairingState(row.code_hash, row.expires_at_s, row.joiner)
+
+        return self.file.cached("pairing", read)
+
+    def set_pairing(self, state: PairingState | None) -> None:
+        """Store the pairing code's state, or forget it."""
+        with self.file.invalidating_session() as session:
+            session.execute(delete(m.Pairing))
+            if state is not None:
+                session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
+
+    # -- data freshness ---------------------------------------------------------------------------------------
+
+    def data_freshness(self) -> DataFreshness:
+        """Return how fresh this gateway's data was, compared with the peer's."""
+        with self.file.session() as session:
+            row = session.get(m.DataStanding, 1)
+            return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
+
+    def save_data_freshness(self, data_freshness: DataFreshness) -> None:
+        """Store how fresh this gateway's data is, compared with the peer's."""
+        with self.file.session() as session:
+            session.merge(m.DataStanding(id=1, **vars(data_freshness)))
+
+    # -- maintenance and events -------------------------------------------------------------------------------
+
+    def maintenance_until(self) -> Moment | None:
+        """Return until when this gateway is in maintenance, or None."""
+
+        def read(session: Session) -> Moment | None:
+            row = session.get(m.Maintenance, 1)
+            return Moment(row.boot_id, row.boot_s, row.wall) if row else None
+
+        return self.file.cached("maintenance", read)
+
+    def set_maintenance_until(self, until: Moment | None) -> None:
+        """Store until when this gateway is in maintenance."""
+        with self.file.invalidating_session() as session:
+            session.execute(delete(m.Maintenance))
+            if until is not None:
+                session.add(m.Maintenance(id=1, **vars(until)))
+
+    def count_takeover(self) -> None:
+        """Count a takeover by this gateway."""
+        self.takeovers.add(self.node_id)
+
+    def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
+        """Write an event to the log, and store it."""
+        event_log.event(kind, severity, text, evidence)
+        self.store_event(kind, severity, text, evidence)
+
+    def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str]) -> None:
+        """Store an event; the oldest beyond :data:`~flask_hsmx_cluster.models.MAX_EVENTS` are forgotten.
+
+        A failed write, as on a full disk, raises nothing. The event is then only in the agent's log.
+        """
+        name = self.attribution.user_of(kind, text)
+        text = plain_line(text)
+        evidence = [plain_line(item) for item in evidence]
+        row = m.Event(at=wall_time(), kind=kind[:64], severity=severity[:16], text=text[:MAX_TEXT], node=self.node_name)
+        row.evidence = [
+            m.EventEvidence(position=at, text=item[:MAX_TEXT]) for at, item in enumerate(evidence[:MAX_EVIDENCE])
+        ]
+        try:
+            with self.file.session() as session:
+                session.add(row)
+                session.flush()
+                store_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
+                session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
+            self.recorded += 1
+        except StoreError as error:
+            self._trouble.failed(f"Events are in this log only: {error.message}")
+        else:
+            self._trouble.over()
+
+    def events(self, limit: int = 100, before: int | None = None) -> list[EventJson]:
+        """Return events, newest first, as the verb ``events`` does."""
+        query = select(m.Event).order_by(m.Event.id.desc()).limit(limit)
+        if before is not None:
+            query = query.where(m.Event.id < before)
+        with self.file.session() as session:
+            return events_from(session, session.scalars(query).all())
+
+
+def _machine_digest(machine: str) -> str:
+    return hashlib.sha256(b"hsmx-cluster machine\0" + machine.encode()).hexdigest() if machine else ""

@@ -1,0 +1,325 @@
+"""Converts between JSON data and typed values, driven by type hints.
+
+:func:`read` is strict: ``"1"`` and ``true`` are not numbers. Bounds are part of the hint::
+
+    aliases: Annotated[tuple[Alias, ...], max_length(2000), OMIT_DEFAULT] = ()
+
+A function in an ``Annotated`` hint replaces the reader of that field.
+Unknown keys are dropped, because a newer peer may send more. A dataclass can set ``refuses_unknown_keys``. A
+``TypedDict`` that is passed on to pages or programs can be declared with :func:`keeps_unknown_keys`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import MISSING, dataclass, field, fields
+from enum import EnumType
+from functools import cache, reduce
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+    ip_network,
+)
+from itertools import cycle
+from operator import or_
+from socket import AF_INET, inet_ntoa, inet_pton
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NotRequired,
+    Self,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+    overload,
+)
+
+from ..errors import ConfigError, cause_of
+
+T = TypeVar("T")
+_Record = TypeVar("_Record", bound=type)
+Json = dict[str, Any]
+Address = IPv4Address | IPv6Address
+Interface = IPv4Interface | IPv6Interface
+AnyNetwork = IPv4Network | IPv6Network
+_Reader = Callable[[Any], Any]
+
+#: Upper bound of every number in the settings, because the rules calculate with floats.
+MAX_INTEGER = 2**31
+#: Marks a field that :func:`write` omits while it has its default. Adding such a field changes no existing digest.
+OMIT_DEFAULT = object()
+#: Marks a field that must be in the data although it has a default.
+REQUIRED = object()
+
+
+@dataclass(frozen=True)
+class Constraint:
+    """A condition in an ``Annotated`` hint. It is tested on the JSON data, so an oversized list is never converted.
+
+    :param keywords: the same condition in a JSON Schema.
+    """
+
+    test: Callable[[Any], object]
+    expected: str
+    keywords: Mapping[str, object] = field(default_factory=dict, compare=False)
+
+
+def max_length(limit: int) -> Constraint:
+    return Constraint(lambda data: len(data) <= limit, f"a length of at most {limit}", {"maxLength": limit})
+
+
+def printable(limit: int) -> Constraint:
+    expected = f"a printable text of at most {limit} characters"
+    return Constraint(lambda data: len(data) <= limit and str.isprintable(data), expected, {"maxLength": limit})
+
+
+def between(lowest: float, highest: float) -> Constraint:
+    expected = f"a number from {lowest} to {highest}"
+    return Constraint(lambda data: lowest <= data <= highest, expected, {"minimum": lowest, "maximum": highest})
+
+
+def one_of(*choices: object) -> Constraint:
+    return Constraint(choices.__contains__, f"one of {', '.join(map(str, choices))}", {"enum": list(choices)})
+
+
+def matches(pattern: str) -> Constraint:
+    anchored = pattern if pattern.startswith("^") else f"^(?:{pattern})$"
+    return Constraint(lambda data: re.fullmatch(pattern, data, re.ASCII), f"the form {pattern}", {"pattern": anchored})
+
+
+def named(name: str) -> Callable[[_Record], _Record]:
+    """Decorator: the OpenAPI document lists this type under a name. Generated clients use it, so it never changes."""
+    return lambda record: _set_option(record, "schema_name", name)
+
+
+def keeps_unknown_keys(record: _Record) -> _Record:
+    """Decorator: :func:`read` leaves the undeclared keys of this ``TypedDict`` in place."""
+    return _set_option(record, "unknown_keys_are_kept", True)
+
+
+def _set_option(record: _Record, option: str, value: object) -> _Record:
+    setattr(record, option, value)  # the body of a TypedDict may hold only fields
+    return record
+
+
+NOT_EMPTY = Constraint(bool, "at least one item", {"minItems": 1})
+Text = Annotated[str, printable(128)]
+Integer = Annotated[int, between(-MAX_INTEGER, MAX_INTEGER)]
+Count = Annotated[int, between(0, MAX_INTEGER - 1)]
+PortNumber = Annotated[int, between(1, 65535)]
+
+
+@overload
+def read(hint: type[T], data: object) -> T: ...
+@overload
+def read(hint: object, data: object) -> Any: ...
+def read(hint: Any, data: object) -> Any:
+    """Return JSON data as a value of the given type. Define the hint at module level: its reader is cached.
+
+    :raises ValueError: the data does not fit. The message names the field, but never quotes a ``str``: it may be a
+        password.
+    """
+    return _reader(hint)(data)
+
+
+def write(value: Any) -> Any:
+    """Return a value as JSON data; the inverse of :func:`read`."""
+    if value is None or isinstance(value, (str, int, float)):
+        return value
+    if isinstance(value, IPv4Interface):  # faster than str()
+        return f"{inet_ntoa(value.packed)}/{value.network.prefixlen}"
+    if isinstance(value, (IPv4Address, IPv6Address, IPv4Network, IPv6Network)):
+        return str(value)
+    if hasattr(value, "__dataclass_fields__"):
+        data = {}
+        for name, omitted in _written(value.__class__):
+            item = getattr(value, name)
+            if omitted is MISSING or item != omitted:
+                data[name] = item if type(item) is str else write(item)
+        return data
+    if isinstance(value, Mapping):
+        return {key: write(item) for key, item in value.items()}
+    return value.hex() if isinstance(value, bytes) else [write(item) for item in value]
+
+
+class JsonConfig:
+    """The base of a dataclass that the agent gets as JSON text."""
+
+    #: The start of the error message for malformed text.
+    UNREADABLE = "The configuration cannot be read"
+
+    def to_json(self) -> str:
+        return json.dumps(write(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Self:
+        """Parse the output of :meth:`to_json`.
+
+        :raises ConfigError: it is malformed.
+        """
+        try:
+            config = read(cls, json.loads(text))
+            config._validate()
+        except (ValueError, TypeError) as error:
+            raise ConfigError(f"{cls.UNREADABLE}: {cause_of(error):.100}") from None
+        return config
+
+    def _validate(self) -> None:
+        """Raise :class:`ValueError` for a fault that the type hints cannot express."""
+
+
+@cache
+def _written(cls: Any) -> list[tuple[str, object]]:
+    """Return the name of each field, with the value at which it is omitted."""
+    hints = get_type_hints(cls, include_extras=True)
+    return [
+        (entry.name, entry.default if OMIT_DEFAULT in get_args(hints[entry.name]) else MISSING) for entry in fields(cls)
+    ]
+
+
+def _parse_interface(text: str) -> Interface:
+    """Return the same as ``ip_interface``, but faster: there may be thousands of aliases."""
+    try:
+        address, prefix = text.split("/")
+        return IPv4Interface((inet_pton(AF_INET, address), prefix))
+    except (OSError, ValueError):
+        return ip_interface(text)
+
+
+#: Types that are written as text.
+_PARSERS: dict[Any, _Reader] = {
+    Address: ip_address,
+    Interface: _parse_interface,
+    AnyNetwork: ip_network,
+    bytes: bytes.fromhex,
+}
+
+
+@cache
+def _reader(hint: Any) -> _Reader:
+    origin = get_origin(hint)
+    args = get_args(hint)
+    if hint in (Any, object):
+        return lambda data: data
+    if hint is str:
+        return lambda data: data if isinstance(data, str) else _refuse("a text")
+    if hint in (int, bool):
+        return lambda data: data if type(data) is hint else _refuse("an integer" if hint is int else "true or false")
+    if hint is float:  # excludes NaN, infinity and integers that overflow a float
+        return lambda data: data if type(data) in (int, float) and abs(data) < 1e308 else _refuse("a number")
+    if parse := hint if isinstance(hint, EnumType) else _PARSERS.get(hint):
+        read_text = _reader(Text)
+        return lambda data: parse(read_text(data))
+    if origin is Literal:
+        return _constrained(_reader(args[0].__class__), one_of(*args))
+    if origin in (Annotated, NotRequired):
+        base = next(filter(callable, args[1:]), None) or _reader(args[0])
+        return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), base)
+    if origin in (tuple, list, Sequence):
+        return _sequence(tuple if origin is tuple else list, args)
+    if origin in (dict, Mapping):
+        return _mapping(*map(_reader, args))
+    if NoneType in args:
+        read_value = _reader(reduce(or_, (arg for arg in args if arg is not NoneType)))
+        return lambda data: None if data is None else read_value(data)
+    if origin in (Union, UnionType):
+        return _first_fit([_reader(choice) for choice in args])
+    return _record(hint)
+
+
+def is_written_as_text(hint: object) -> bool:
+    """Return whether the JSON form of a type other than ``str`` is a text, as that of an address is."""
+    return isinstance(hint, EnumType) or hint in _PARSERS
+
+
+def _first_fit(readers: list[_Reader]) -> _Reader:
+    def read_choice(data: Any) -> Any:
+        for read_value in readers[:-1]:
+            with suppress(ValueError):
+                return read_value(data)
+        return readers[-1](data)
+
+    return read_choice
+
+
+def _constrained(read_value: _Reader, constraint: Constraint) -> _Reader:
+    def read_constrained(data: Any) -> Any:
+        try:
+            fits = constraint.test(data)
+        except TypeError:
+            fits = False
+        return read_value(data) if fits else _refuse(constraint.expected)
+
+    return read_constrained
+
+
+def _sequence(make: Any, args: tuple[Any, ...]) -> _Reader:
+    readers = [_reader(arg) for arg in args if arg is not ...]
+    fixed = make is tuple and ... not in args
+
+    def read_sequence(data: Any) -> Any:
+        if not isinstance(data, (list, tuple)) or (fixed and len(data) != len(readers)):
+            _refuse(f"a list of {len(readers)}" if fixed else "a list")
+        return make(map(_at, range(len(data)), cycle(readers), data))
+
+    return read_sequence
+
+
+def _mapping(read_key: _Reader, read_item: _Reader) -> _Reader:
+    return lambda data: {read_key(key): _at(key, read_item, item) for key, item in _object(data).items()}
+
+
+def fields_of(record: Any) -> tuple[dict[str, object], set[str]]:
+    """Return the type hint of each field of a dataclass or TypedDict, and the names of the required fields."""
+    hints = get_type_hints(record, include_extras=True)
+    if is_typeddict(record):  # __required_keys__ overlooks NotRequired in postponed annotations
+        return hints, {name for name in record.__required_keys__ if get_origin(hints[name]) is not NotRequired}
+    required = {entry.name for entry in fields(record) if entry.default is entry.default_factory is MISSING}
+    return hints, required | {name for name, hint in hints.items() if REQUIRED in get_args(hint)}
+
+
+def _record(cls: Any) -> _Reader:
+    """Return the reader of a dataclass or TypedDict."""
+    hints, required = fields_of(cls)
+    readers = {name: _reader(hint) for name, hint in hints.items()}
+    refuses_unknown = getattr(cls, "refuses_unknown_keys", False)
+    keeps_unknown = getattr(cls, "unknown_keys_are_kept", False)
+
+    def read_record(data: Any) -> Any:
+        if not _object(data).keys() >= required:
+            _refuse(f"the key {min(required - data.keys())}")
+        if refuses_unknown and (unknown := data.keys() - readers):
+            _refuse(f"no key {min(map(str, unknown))!r:.40}")
+        known = {name: _at(name, readers[name], item) for name, item in data.items() if name in readers}
+        return {**data, **known} if keeps_unknown else cls(**known)
+
+    return read_record
+
+
+def _at(key: object, read_value: _Reader, data: Any) -> Any:
+    try:
+        return read_value(data)
+    except ValueError as error:
+        raise ValueError(f"{key!s:.40}: {error}") from None
+
+
+def _object(data: Any) -> Any:
+    return data if isinstance(data, (dict, Mapping)) else _refuse("an object")
+
+
+def _refuse(expected: str) -> Any:
+    raise ValueError(f"expected {expected}")

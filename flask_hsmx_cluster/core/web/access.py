@@ -1,0 +1,92 @@
+"""Access control: each view declares the permission it needs, and one guard asks the host for it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from flask import Response, abort, current_app, request
+
+from ...errors import NotAllowed, RequestRefused
+from ..i18n.sentence import Sentence
+from .page import json_error
+from .state import Action, state
+
+View = TypeVar("View", bound=Callable[..., Any])
+
+#: Longest form, bytes: an encoded list of networks plus the other fields.
+MAX_FORM = 1024 * 1024
+
+
+def needs(action: Action) -> Callable[[View], View]:
+    """Declare the permission that a view needs. A view that declares nothing needs ``administer``."""
+
+    def declare(view: View) -> View:
+        view.hsmx_needs = action  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def relay(name: str) -> Callable[[View], View]:
+    """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
+
+    def declare(view: View) -> View:
+        view.hsmx_relay = name  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def is_relay() -> bool:
+    """Return whether the request is for one of the other gateway's endpoints."""
+    return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_relay")
+
+
+def monitored(may: Callable[[], bool]) -> Callable[[View], View]:
+    """Declare a view that a monitor may ask.
+
+    :param may: whether the configuration admits the request; otherwise it needs the ``view`` permission.
+    """
+
+    def declare(view: View) -> View:
+        view.hsmx_needs = "view"  # type: ignore[attr-defined]
+        view.hsmx_may = may  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def guard() -> Response | None:
+    """Refuse the request unless the host permits it and its body is short enough."""
+    endpoint = request.endpoint or ""
+    view = current_app.view_functions.get(endpoint)
+    if is_relay():
+        return None
+    may = getattr(view, "hsmx_may", None)
+    if may is not None and may():
+        return None
+    action: Action = "view" if endpoint.endswith(".static") else getattr(view, "hsmx_needs", None) or "administer"
+    by_program = endpoint.rpartition(".")[2].startswith("api_")
+    if not state().allows(action):
+        if by_program:
+            return json_error(
+                NotAllowed("You may not do this.", Sentence("It needs the permission %(action)s.", action=action))
+            )
+        abort(403)
+    if request.method == "POST" and not is_short():
+        if by_program:
+            return json_error(
+                RequestRefused(
+                    "The body is too long, or its length is not stated.", "Send less, with a Content-Length."
+                ),
+                413,
+            )
+        abort(413)
+    return None
+
+
+def is_short() -> bool:
+    """Return whether the body may be read: one without a stated length could be endless."""
+    length = request.content_length
+    return length <= MAX_FORM if length is not None else "Transfer-Encoding" not in request.headers

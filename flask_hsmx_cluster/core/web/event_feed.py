@@ -1,0 +1,45 @@
+"""Reads the agent's events from a cursor on, for the host's signals."""
+
+from __future__ import annotations
+
+from ..health.events import EventJson
+from ..node.api import ListEvents
+from ..rpc.client import ControlClient
+
+
+class EventFeed:
+    """The cursor is an event's id. Ids start again after a repair, and go back when a backup is restored."""
+
+    def __init__(self, client: ControlClient, page_size: int) -> None:
+        self._client = client
+        self._page_size = page_size
+        self._last: EventJson | None = None  # the event that the last cursor stands for
+
+    def read(self, after: int | None) -> tuple[list[EventJson], int]:
+        """Return the events after a cursor, oldest first, and the next cursor. None starts at the newest event."""
+        if after is None:
+            return [], self._advance(self._client.send(ListEvents(limit=1))["events"])
+        recorded_at = self._last["at"] if self._last and self._last["id"] == after else ""
+        events = self._events_from(after)
+        reused = any(event["id"] == after and recorded_at not in ("", event["at"]) for event in events)
+        if events and not reused:
+            unread = [event for event in events if event["id"] > after]
+        else:
+            events = self._events_from(0)
+            unread = [event for event in events if event["at"] > recorded_at]
+        return unread[::-1], self._advance(events)
+
+    def _advance(self, events: list[EventJson]) -> int:
+        self._last = events[0] if events else None
+        return events[0]["id"] if events else 0
+
+    def _events_from(self, first_id: int) -> list[EventJson]:
+        """Return the events with this id or a higher one, newest first."""
+        events: list[EventJson] = []
+        before = None
+        while page := self._client.send(ListEvents(limit=self._page_size, before=before))["events"]:
+            events += [event for event in page if event["id"] >= first_id]
+            before = page[-1]["id"]
+            if before <= max(first_id, 1):
+                break
+        return events

@@ -1,0 +1,80 @@
+"""Form fields, filters and validators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from markupsafe import Markup
+from wtforms import Field, Form, StringField
+from wtforms.validators import InputRequired, StopValidation
+from wtforms.widgets import html_params
+
+from ..health.ports import PortJson
+from ..i18n.sentence import Sentence
+from ..i18n.translate import gettext as _
+
+#: Longest text that is shown again in a form, characters.
+MAX_ECHO_LENGTH = 128
+
+Ports = Sequence[PortJson]
+
+
+def trimmed(limit: int) -> Callable[[str | None], str]:
+    """Return a filter that strips a text and cuts it. Give more than the valid length, so that excess is refused."""
+    return lambda text: (text or "").strip()[:limit]
+
+
+clean = trimmed(MAX_ECHO_LENGTH)
+
+
+def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:
+    """Return a validator that shows a parser's :class:`ValueError`. ``others`` names more fields to pass to it."""
+
+    def validate(form: Form, field: Field) -> None:
+        try:
+            parse(field.data or "", *(form[name].data for name in others))
+        except ValueError as error:
+            raise StopValidation(str(error)) from None
+
+    return validate
+
+
+def required(message: Sentence) -> Callable[[Form, Field], None]:
+    """Return a validator that demands input. Its message is translated when it is shown, not when a form is defined."""
+
+    def validate(form: Form, field: Field) -> None:
+        InputRequired(_(message))(form, field)
+
+    validate.field_flags = {"required": True}  # type: ignore[attr-defined]
+    return validate
+
+
+class _Select:
+    """Renders a :class:`ChoiceField`."""
+
+    def __call__(self, field: ChoiceField, **attributes: Any) -> Markup:
+        not_offered = [] if not field.data or field.data in dict(field.choices) else [(field.data, field.data)]
+        options = Markup().join(
+            Markup("<option {}>{}</option>").format(
+                _attributes(value=value, selected=value == field.data),
+                _(label) if isinstance(label, Sentence) else label,
+            )
+            for value, label in (*field.choices, *not_offered)
+        )
+        select_attributes = _attributes(**{"id": field.id, "name": field.name, **attributes})
+        return Markup("<select {}>{}</select>").format(select_attributes, options)
+
+
+def _attributes(**values: Any) -> Markup:
+    return Markup(html_params(**values))  # escaped by html_params
+
+
+class ChoiceField(StringField):
+    """A select field that keeps the submitted value, even if it was not offered."""
+
+    widget = _Select()
+
+    def __init__(self, label: str = "", validators: Any = None, choices: Any = (), **options: Any) -> None:
+        super().__init__(label, validators, filters=[clean], **options)
+        self.choices: list[tuple[str, str]] = list(choices)

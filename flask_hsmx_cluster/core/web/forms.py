@@ -1,0 +1,126 @@
+"""The base classes of all forms, and the forms of the operator's actions.
+
+A form validates its fields; findings that span fields are attached afterwards. Invalid input is shown again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from flask import abort, current_app, request
+from flask_wtf import FlaskForm
+from wtforms import BooleanField, Field, Form, HiddenField, StringField
+from wtforms.validators import Length, StopValidation
+
+from ...errors import Finding
+from ..i18n.sentence import Sentence
+from ..i18n.translate import gettext as _
+from .csrf import needs_token
+from .form_fields import ChoiceField, clean, required
+
+
+class BaseForm(FlaskForm):
+    """Base of all forms. Hidden fields have no id, because a page has several forms."""
+
+    class Meta(FlaskForm.Meta):
+        """Protects against other sites whatever the host's setting is. Never reads JSON: the fields expect strings."""
+
+        @property
+        def csrf(self) -> bool:
+            if current_app.testing and not needs_token():
+                return False
+            if not self.csrf_secret:  # no ClusterError: its page has forms, too
+                abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
+            # Pages always carry a token: behind a proxy that rewrites Host, their own posts look cross-site.
+            return request.method != "POST" or needs_token()
+
+        def wrap_formdata(self, form: Form, formdata: Any) -> Any:
+            return request.form if request.is_json else super().wrap_formdata(form, formdata)
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        # Templates know it by this name, whatever the host's WTF_CSRF_FIELD_NAME is.
+        self.csrf_token = self[self.meta.csrf_field_name] if self.meta.csrf else ""
+        for field in self:
+            if isinstance(field, HiddenField):
+                field.render_kw = {"id": False}
+
+    def expired(self) -> bool:
+        """Return whether the form was refused because it lacked a fresh token, as after a long pause."""
+        return self.meta.csrf_field_name in self.errors
+
+
+class ClusterForm(BaseForm):
+    """Base of the forms that show findings beside their fields."""
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        #: Findings by field name; those without a field are under the empty name.
+        self.findings: dict[str, list[Finding]] = {}
+
+    def attach(self, findings: Iterable[Finding]) -> bool:
+        """Show findings beside the fields that they are about. Return True if one of them is blocking."""
+        blocking = False
+        for finding in findings:
+            field = self._field(finding.field.split("."))
+            known = self.findings.setdefault(field.name if field is not None else "", [])
+            if finding not in known:
+                known.append(finding)
+            blocking = blocking or finding.blocking
+        return blocking
+
+    def _field(self, path: list[str]) -> Field | None:
+        """Return the field that a finding's path names. A finding without a field is shown above the form."""
+        return None
+
+
+class ActionForm(BaseForm):
+    """A button."""
+
+
+class FailoverForm(BaseForm):
+    """Fail over; with ``force``, even if the cluster is not ready."""
+
+    force = BooleanField()
+
+
+class MaintenanceForm(FailoverForm):
+    """Switch maintenance on for a while, or off."""
+
+    on = HiddenField(default="1")
+    duration_s = ChoiceField(
+        default="3600",
+        choices=[
+            ("900", "15 min"),
+            ("3600", "1 h"),
+            ("14400", "4 h"),
+            ("43200", "12 h"),
+        ],
+    )
+
+    def validate_duration_s(self, field: Field) -> None:
+        if field.data not in dict(field.choices):
+            raise StopValidation(_("Choose one of these times."))
+
+
+class ReplaceForm(BaseForm):
+    """Forget the other gateway."""
+
+    sure = BooleanField(validators=[required(Sentence("Tick this if the other gateway will not come back."))])
+
+
+class TakeOverForm(BaseForm):
+    """Take over although the other gateway may still serve."""
+
+    by = StringField(
+        filters=[clean],
+        validators=[required(Sentence("Enter your name. It is recorded in the event log.")), Length(max=64)],
+    )
+    sure = BooleanField(validators=[required(Sentence("Tick this to accept the risk."))])
+
+
+class LeaveForm(BaseForm):
+    """Leave the cluster; with ``force``, even if the peer is unreachable."""
+
+    force = BooleanField()

@@ -1,0 +1,91 @@
+"""Actions that move the virtual IP, for people who may be connected through that very address.
+
+An answer that is sent after the move never arrives, and the other gateway may not know the session. So the form names
+the gateway that was active, and the next page confirms from its own status that another one is active now.
+``cluster.js`` watches for the move while the browser waits. Without it, the answer is sent before the action.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+
+from flask import Response, redirect, request, stream_with_context, url_for
+
+from ...errors import ClusterError
+from ..health.status import Status
+from ..health.text import active_gateway
+from ..i18n.formats import strip_prefix_length
+from ..node.api import MAX_REFUSAL, GetStatus, RecordRefusal
+from .page import PageResponse, page, send, show_message
+from .reached_address import connected_addresses
+
+log = logging.getLogger(__name__)
+
+#: Time for an answer to reach the caller before the address moves, s.
+HEAD_START_S = 0.5
+#: When the waiting page goes on, s.
+NEXT_PAGE_DELAY_S = 4
+_ADDRESS_SOURCES: list[Callable[[Status], Iterable[str]]] = []
+
+
+def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
+    """Have a function list addresses that move with the role, besides the virtual IPs."""
+    if source not in _ADDRESS_SOURCES:
+        _ADDRESS_SOURCES.append(source)
+
+
+def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
+    """Carry out an action, and lead to its confirmation.
+
+    :param action: calls the agent, and returns the confirmation.
+    :param next_view: the endpoint of the next page.
+    :param of_gateway: the action concerns the gateway that showed the form, and is still wanted if that is passive now.
+    """
+    formerly_active = request.form.get("active", "")[:32]
+    next_page = url_for(next_view, moved_from=formerly_active or None)
+    if formerly_active:
+        status = send(GetStatus())
+        serving = active_gateway(status)
+        # A browser repeats a request whose connection was reset. That must not undo the action.
+        if (
+            serving is not None
+            and serving["id"] != formerly_active
+            and not (of_gateway and status["node"]["id"] == formerly_active)
+        ):
+            return redirect(next_page, 303)
+        will_move = status["readiness"]["ready"] or "force" in request.form
+        if "watched" not in request.form and will_move and moves_with_role(status, connected_addresses()):
+            refresh = {"Refresh": f"{NEXT_PAGE_DELAY_S}; url={next_page}"}
+            return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), action)
+    show_message(action())
+    return redirect(next_page, 303)
+
+
+def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
+    """Return whether this gateway loses one of these addresses with its role."""
+    if status["node"]["role"] != "active" or not addresses:
+        return False
+    moving = [vip["address"] for vip in status["virtual_ips"]]
+    for source in _ADDRESS_SOURCES:
+        moving += source(status)
+    return any(strip_prefix_length(address) in addresses for address in moving)
+
+
+def act_after(response: Response, action: Callable[[], object]) -> Response:
+    """Return a response with the status 202 that carries out an action once it is sent. A refusal becomes an event."""
+    body = response.get_data()
+
+    def send_then_act() -> Iterator[bytes]:
+        yield body
+        time.sleep(HEAD_START_S)
+        try:
+            action()
+        except ClusterError as error:
+            log.warning("A request was accepted, but then refused: %s %s", error.message, error.remedy)
+            with suppress(ClusterError):  # the agent may be gone, or of an earlier version
+                send(RecordRefusal(why=error.message[:MAX_REFUSAL], remedy=error.remedy[:MAX_REFUSAL]))
+
+    return Response(stream_with_context(send_then_act()), 202, response.headers)

@@ -1,0 +1,110 @@
+"""The menu of all pages, and the links that lead from an alarm to its page."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from flask import request, url_for
+
+from ..health.status import Status
+from ..health.topics import TOPICS, Topic
+from ..i18n.sentence import Sentence
+from ..i18n.translate import gettext as _
+
+
+class MenuSection(NamedTuple):
+    """An entry of the menu's first row. Lower positions come first."""
+
+    position: int
+    title: Sentence
+
+
+@dataclass(frozen=True)
+class MenuEntry:
+    """A page in the menu.
+
+    :param position: its place in the section; lower ones come first.
+    :param view: its endpoint.
+    :param query: further arguments of ``url_for``.
+    :param is_offered: gets the status, if the page has one. The open page is listed in any case.
+    :param is_open: claims requests whose path is not below the entry's own.
+    """
+
+    section: MenuSection
+    position: int
+    title: Sentence
+    view: str
+    query: Mapping[str, str] = field(default_factory=dict)
+    is_offered: Callable[[Status | None], bool] = lambda _status: True
+    is_open: Callable[[], bool] = lambda: False
+
+
+class Link(NamedTuple):
+    """A rendered entry of the menu. ``current`` is the value of ``aria-current``, or empty."""
+
+    title: str
+    url: str
+    current: str = ""
+
+
+#: The sections that several features share.
+SETTINGS_MENU = MenuSection(20, Sentence("Settings"))
+DATA_MENU = MenuSection(50, Sentence("Data"))
+
+TopicQuery = Callable[[Status], Mapping[str, str | None]]
+_ENTRIES: dict[tuple[MenuSection, int], MenuEntry] = {}
+_TOPIC_QUERIES: dict[str, TopicQuery] = {}
+
+
+def add_menu_entry(entry: MenuEntry) -> None:
+    _ENTRIES[entry.section, entry.position] = entry
+
+
+def add_topic_query(topic: Topic, function: TopicQuery) -> None:
+    """Have a function derive the arguments of a topic's page from the status."""
+    _TOPIC_QUERIES[topic.name] = function
+
+
+def topic_url(name: str, status: Status) -> str:
+    """Return the address of the page for an alarm's topic or a next step."""
+    topic = TOPICS[name]
+    return _url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
+
+
+def build_menu(status: Status | None) -> list[list[Link]]:
+    """Return the row of sections and, if the open section has several pages, the row of these."""
+    sections: dict[MenuSection, list[Link]] = {}
+    claimed_url = None
+    for _place, entry in sorted(_ENTRIES.items()):
+        url = _url(entry.view, entry.query)
+        if entry.is_offered(status) or _is_below(url):
+            sections.setdefault(entry.section, []).append(Link(_(entry.title), url))
+        if entry.is_open():
+            claimed_url = url
+    open_url = claimed_url or _closest_url([link.url for links in sections.values() for link in links])
+
+    rows: list[list[Link]] = [[]]
+    for section, links in sections.items():
+        current = ""
+        if any(link.url == open_url for link in links):
+            current = "true" if len(links) > 1 else "page"
+        rows[0].append(Link(_(section.title), links[0].url, current))
+        if current == "true":
+            rows.append([link._replace(current="page") if link.url == open_url else link for link in links])
+    return rows
+
+
+def _url(view: str, query: Mapping[str, str | None]) -> str:
+    arguments: dict[str, Any] = dict(query)
+    return url_for(f".{view}", **arguments)
+
+
+def _closest_url(urls: list[str]) -> str:
+    """Return the entry that the request belongs to. A page without an entry, such as a failover, is part of Status."""
+    return max(filter(_is_below, urls), key=len, default=url_for(".index"))
+
+
+def _is_below(url: str) -> bool:
+    return f"{request.script_root}{request.path}/".startswith(f"{url}/")

@@ -1,0 +1,144 @@
+"""Helpers of all pages: calling the agent, rendering, and turning errors into HTTP responses."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from flask import Response, flash, get_flashed_messages, jsonify, request
+from werkzeug.wrappers import Response as BaseResponse
+
+from ...errors import AgentUnavailable, ChecksFailed, ClusterError, RequestRefused
+from ..health.ports import PortJson
+from ..health.text import active_gateway
+from ..i18n.translate import gettext as _
+from ..node.api import GetStatus, ListPorts
+from ..rpc.request import ControlRequest, Reply, unchecked_reply
+from . import forms, live
+from .layout import render_page
+from .masks import apply_masks, has_mask
+from .navigation import build_menu
+from .state import state
+from .status_parts import status_context
+
+#: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
+FLASH = "hsmx-cluster"
+Severity = Literal["ok", "info", "warn", "bad"]
+_SEVERITIES = {FLASH: "ok", **{f"{FLASH}-{name}": name for name in ("info", "warn", "bad")}}
+PageResponse = str | BaseResponse | tuple[str, int]
+#: HTTP status by error code.
+HTTP_STATUS = {
+    "agent_unavailable": 503,
+    "conflict": 409,
+    "findings": 422,
+    "network": 502,
+    "not_active": 409,
+    "not_allowed": 403,
+    "pairing": 403,
+    "peer_unavailable": 502,
+    "refused": 409,
+    "replaced": 409,
+}
+
+
+def send(agent_request: ControlRequest[Reply]) -> Reply:
+    """Send a request to the agent. All pages do it here, so a user who may only view gets no secrets.
+
+    :raises ClusterError: the agent's error.
+    """
+    return unchecked_reply(agent_request, call(agent_request.wire_name, **agent_request.to_json()))
+
+
+def call(verb: str, **arguments: Any) -> dict[str, Any]:
+    """Send a request by its name, as the REST API does; see :func:`send`."""
+    reply = state().call(verb, **arguments)
+    return apply_masks(verb, reply) if has_mask(verb) and not may_administer() else reply
+
+
+def may_administer() -> bool:
+    return state().allows("administer")
+
+
+def require_valid_form(form: forms.BaseForm) -> None:
+    """Validate a form that has only a button. Raise if its CSRF token is missing or expired."""
+    if not form.validate_on_submit():
+        raise RequestRefused(
+            _("Nothing was done: the page was open for too long, or the request came from another site."),
+            _("Go back and press the button again."),
+        )
+
+
+def page(template: str, /, **context: Any) -> str:
+    """Render a template with the context that all pages have."""
+    if context.setdefault("status", None):
+        context = {**status_context(context["status"]), "hsmx_version": live.version(context["status"]), **context}
+    context.setdefault("may", may_administer())
+    context.setdefault("actions", _action_forms())
+    flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
+    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
+    context["hsmx_navigation"] = build_menu(context["status"])
+    context["ticking"] = live.ticking
+    return render_page(template, **context)
+
+
+def _confirm_lost_handover() -> list[tuple[str, str]]:
+    """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
+    if not (formerly_active := request.args.get("moved_from")):
+        return []
+    try:
+        serving = active_gateway(send(GetStatus()))
+    except ClusterError:
+        return []
+    if serving is None:
+        return []
+    if serving["id"] != formerly_active:
+        return [("ok", _("%(name)s is active now.", name=serving["name"]))]
+    message = _(
+        "%(name)s is still active: no failover has happened. Try again from this gateway's own address to see why.",
+        name=serving["name"],
+    )
+    return [("warn", message)]
+
+
+def show_message(text: str, severity: Severity = "ok") -> None:
+    """Show a translated text on the next page. Only ``ok`` gets a green tick."""
+    flash(text, FLASH if severity == "ok" else f"{FLASH}-{severity}")
+
+
+def ports() -> list[PortJson]:
+    """Return this gateway's network ports."""
+    return send(ListPorts())["ports"]
+
+
+def _action_forms() -> dict[str, forms.BaseForm]:
+    """Return the small forms behind the buttons."""
+    return {
+        "plain": forms.ActionForm(formdata=None),
+        "maintenance": forms.MaintenanceForm(formdata=None),
+        "leave": forms.LeaveForm(formdata=None),
+    }
+
+
+def http_status(error: ClusterError) -> int:
+    """Return the HTTP status for an error."""
+    return HTTP_STATUS.get(error.code, 500)
+
+
+def json_error(error: ClusterError, code: int | None = None) -> Response:
+    """Return an error as JSON: ``{"error": {"code", "message", "remedy", ...}}``."""
+    response = jsonify(error=error.as_dict())
+    response.status_code = code or http_status(error)
+    return response
+
+
+def wants_json() -> bool:
+    """Return whether the request came from a program rather than from a person's browser."""
+    return request.path.endswith(".json") or request.accept_mimetypes.best == "application/json"
+
+
+def show_error(error: ClusterError) -> PageResponse:
+    """Show what the agent refused, or that it does not run."""
+    if wants_json():
+        return json_error(error)
+    findings = error.findings if isinstance(error, ChecksFailed) else []
+    is_absent = isinstance(error, AgentUnavailable)
+    return page("agent_absent" if is_absent else "problem", error=error, findings=findings), http_status(error)

@@ -1,0 +1,166 @@
+"""The status of both gateways' files."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+
+from ..core.i18n.sentence import Sentence
+from .api import LastPass, TreeStatus
+from .peer_api import TreeDetails
+from .worker_api import PullResultJson, WorkerReport
+
+#: A tree that still differs after a pass is pulled again after this time, s.
+PULL_RETRY_INTERVAL_S = 10.0
+#: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
+RECENT_CHANGE_AGE_S = 2.0
+BUSY_TREE_PULL_INTERVAL_S = 300.0
+ACCESS_REMEDY = Sentence(
+    "Give the agent's user read and write access, and add the directory to ReadWritePaths of the agent's systemd unit."
+)
+
+
+@dataclass
+class SyncState:
+    """The last known state of both gateways' files.
+
+    :param report: the worker's last report.
+    :param peer_digests: the peer's digests, by tree.
+    :param details: what else the peer reports, by tree.
+    :param questions: the number of deletions that await approval on the peer, by tree.
+    """
+
+    report: WorkerReport = field(default_factory=lambda: WorkerReport())
+    peer_digests: dict[str, str] = field(default_factory=dict)
+    details: Mapping[str, TreeDetails] = field(default_factory=dict)
+    peer_declares_no_files: bool = False
+    questions: Mapping[str, int] = field(default_factory=dict)
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    _equal: dict[str, bool] = field(default_factory=dict)
+    _differs_since: dict[str, float] = field(default_factory=dict)
+    _synchronised_at: dict[str, str] = field(default_factory=dict)
+    _pulled_at: dict[str, float] = field(default_factory=dict)
+    _reported_at: dict[str, float] = field(default_factory=dict)
+
+    def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
+        """Record a comparison.
+
+        :param now: boot time, s; ``wall``: the same as wall time.
+        """
+        for name, same in equal.items():
+            if same:
+                self._differs_since.pop(name, None)
+                self._synchronised_at[name] = wall
+            else:
+                self._differs_since.setdefault(name, now)
+        self._equal = dict(equal)
+
+    def matches(self, name: str) -> bool:
+        """Return whether the last reports of both gateways show the same names, contents and modes."""
+        summary = self.report["trees"].get(name)
+        if not summary or not summary["digest"] or summary["digest"] != self.peer_digests.get(name):
+            return False
+        return name not in self.details or self.details[name].modes == summary.get("modes")
+
+    def record_change(self, names: Iterable[str]) -> None:
+        """Record a change on one gateway. The trees count as different until the next comparison."""
+        for name in names:
+            self._equal[name] = False
+
+    def record_peer_change(self, names: Iterable[str], now: float) -> None:
+        """Record that the peer has reported changes, which are being pulled."""
+        self._reported_at.update(dict.fromkeys(names, now))
+
+    def is_synchronised(self, name: str) -> bool:
+        """Return whether both trees were equal at the last comparison."""
+        return self._equal.get(name, False)
+
+    def differs_since(self, name: str) -> float:
+        """Return since when a tree differs, boot time in s; infinity: it does not."""
+        return self._differs_since.get(name, float("inf"))
+
+    def synchronised_at(self, name: str) -> str:
+        """Return the wall time at which both trees were last equal; empty if they never were."""
+        return self._synchronised_at.get(name, "")
+
+    def claim_pull(self, name: str, now: float) -> bool:
+        """Return whether it is time to pull a tree that differs once more, and count it as pulled."""
+        pulled_at = self._pulled_at.get(name, float("-inf"))
+        changed_recently = now - self._reported_at.get(name, float("-inf")) < RECENT_CHANGE_AGE_S
+        if now - pulled_at < PULL_RETRY_INTERVAL_S or (
+            changed_recently and now - max(pulled_at, self.differs_since(name)) < BUSY_TREE_PULL_INTERVAL_S
+        ):
+            return False
+        self._pulled_at[name] = now
+        return True
+
+
+def tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:
+    """Return the status of a tree.
+
+    Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
+    (an operator, on the other gateway), ``failed``, ``behind``, ``absent`` (here), ``undeclared`` (there) or
+    ``waiting`` (nothing is known of the other gateway yet).
+    """
+    summary = sync_state.report.get("trees", {}).get(name)
+    result = sync_state.report.get("results", {}).get(name) or {}
+    progress = sync_state.report.get("progress")
+    passive = role == "passive"
+    error = result.get("error", "")
+    remedy = result.get("remedy", "")
+    recovers = bool(progress and progress["of_files"])  # a mere retry must not end the alarm
+    if not error and result.get("partly") and not sync_state.is_synchronised(name):
+        error = result["partly"]
+        remedy = ACCESS_REMEDY
+        recovers = False
+    if summary is None:
+        state = "waiting"
+    elif not summary["digest"]:
+        state = "absent"
+    elif sync_state.peer_declares_no_files:
+        state = "undeclared"
+    elif not sync_state.peer_digests:
+        state = "waiting"
+    elif name not in sync_state.peer_digests:
+        state = "undeclared"
+    elif passive and progress and progress["tree"] == name and (recovers or not error):
+        state = "copying"
+    elif passive and result.get("asks"):
+        state = "asks"
+    elif passive and error:
+        state = "failed"
+    elif role == "active" and sync_state.questions.get(name):
+        state = "asks_there"
+    else:
+        state = "synchronised" if sync_state.is_synchronised(name) else "behind"
+    return {
+        "name": name,
+        "path": path,
+        "state": state,
+        "files": summary["files"] if summary else 0,
+        "size": summary["size"] if summary else 0,
+        "left_out": summary["left_out"] if summary else 0,
+        "unreadable": list(summary["unreadable"]) if summary else [],
+        "unreadable_count": summary["unreadable_count"] if summary else 0,
+        "alike_at": sync_state.synchronised_at(name),
+        "asks": result.get("asks", 0) if passive else sync_state.questions.get(name, 0) if role == "active" else 0,
+        "of": result.get("of", 0),
+        "examples": list(result.get("examples", ())) if passive else [],
+        "error": error if passive else "",
+        "remedy": remedy if passive else "",
+        "aside": result.get("aside", "") if passive else "",
+        "last": _last_pass(result, now) if passive and result.get("at") else None,
+    }
+
+
+def _last_pass(result: PullResultJson, now: float) -> LastPass:
+    return {
+        "ago_s": round(now - result["at"], 1),
+        "seconds": round(result["seconds"], 3),
+        "files": result["files"],
+        "size": result["size"],
+        "deleted": result["deleted"],
+        "whole": result["whole"],
+        "host": result["host"],
+    }

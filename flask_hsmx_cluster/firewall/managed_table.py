@@ -1,0 +1,60 @@
+"""An nftables table of the agent that exists only while it is needed, and that is restored after a flush."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from ..core.linux import nftables
+from ..core.linux.nftables import ToolFailed
+
+
+class ManagedTable:
+    """One table. It costs nothing while it is not needed."""
+
+    def __init__(self, family: str, name: str) -> None:
+        self._table = f"table {family} {name}"
+        self._body: str | None = None  # None: an earlier agent may have left one
+        self._listing = ""
+
+    def apply(self, body: str, elements: str = "") -> bool:
+        """Set the table unless it is in place. Return whether somebody had changed or removed it.
+
+        :param body: its sets and chains; empty removes the table.
+        :param elements: commands that fill the sets of a new table.
+        :raises ToolFailed: the table cannot be set.
+        """
+        if not body:
+            self._remove()
+            return False
+        unchanged = body == self._body
+        if unchanged and self._list() == self._listing:
+            return False
+        self._body = None
+        nftables.run("nft", "-f", "-", stdin=f"{self._deletion()}{self._table} {{\n{body}\n}}\n{elements}")
+        self._body = body
+        self._listing = self._list()
+        return unchanged
+
+    def _remove(self) -> None:
+        if self._body != "":
+            with suppress(ToolFailed):  # without nft, or this family, there is no table
+                nftables.run("nft", "-f", "-", stdin=self._deletion())
+            self._body = ""
+
+    def _deletion(self) -> str:
+        return f"{self._table} {{ }}\ndelete {self._table}\n"
+
+    def _list(self) -> str:
+        try:
+            return nftables.run("nft", "--terse", f"list {self._table}")  # without elements, which come and go
+        except ToolFailed:
+            return ""
+
+
+def name_set(ports: Iterable[str]) -> str:
+    """Return port names as an nftables set.
+
+    :raises ToolFailed: a name is invalid.
+    """
+    return "{ " + ", ".join(f'"{nftables.checked_port(port)}"' for port in ports) + " }"

@@ -1,0 +1,238 @@
+"""The commands that form a cluster and dissolve it."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+
+import click
+
+from ..core.cli.base import (
+    Output,
+    Section,
+    command,
+    echo,
+    may_prompt,
+    print_finding,
+    send,
+    wants_json,
+)
+from ..core.cli.options import Parsed, yes_option
+from ..core.i18n.formats import format_duration, strip_prefix_length
+from ..core.node.api import GetStatus
+from ..core.settings import model as settings
+from ..core.settings.json_form import LinkEndJson, SettingsJson, VirtualIPJson
+from ..core.settings.model import LinkKind
+from ..errors import ClusterError
+from ..settings import fields, parsing
+from ..settings.api import GetSettings, PreflightReport, RunPreflight
+from ..settings.cli_options import Time, link_options
+from ..settings.cli_saving import (
+    require_valid,
+)
+from . import api, text
+
+
+@command(Section.MEMBERSHIP, order=20)
+@click.option(
+    "--virtual-ip",
+    "virtual_ips",
+    multiple=True,
+    required=True,
+    type=Parsed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
+    help="Address that is always on the active gateway. Give one or two.",
+)
+@link_options
+@click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
+@click.option(
+    "--ping-pongs",
+    type=int,
+    default=settings.PING_PONGS[1],
+    show_default=True,
+    help="Failed probes on each link before a failover.",
+)
+@click.option("--lease-s", type=Time("s"), default=settings.LEASE_S[1], show_default=True)
+@click.option(
+    "--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True, help="Start-up delay."
+)
+@click.option("--announce-refresh-s", type=Time("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
+@click.option(
+    "--stale-wait",
+    type=Parsed("SECONDS|never", parsing.stale_wait),
+    default=str(settings.STALE_WAIT_S[1]),
+    show_default=True,
+    help="Extra wait of a gateway that starts alone if its data may be outdated.",
+)
+@click.option(
+    "--reference",
+    "references",
+    multiple=True,
+    type=Parsed("ADDRESS", lambda typed: str(fields.reference(typed))),
+    help="Address that a healthy gateway can reach. Give up to four.",
+)
+def create(
+    virtual_ips: tuple[VirtualIPJson, ...],
+    sync: LinkEndJson,
+    backup: LinkEndJson | None,
+    service: LinkEndJson | None,
+    heartbeat_ms: int,
+    ping_pongs: int,
+    lease_s: int,
+    boot_hold_s: int,
+    announce_refresh_s: int,
+    stale_wait: int | None,
+    references: tuple[str, ...],
+) -> Output:
+    """Create a cluster and print a pairing code."""
+    node = send(GetStatus())["node"]
+    new_settings = SettingsJson(
+        cluster_id="",
+        nodes=[{"node_id": node["id"], "name": node["name"]}],
+        virtual_ips=list(virtual_ips),
+        links=[{"kind": kind, "ends": {node["id"]: end}} for kind, end in _by_kind(sync, backup, service).items()],
+        advanced={
+            "heartbeat_ms": heartbeat_ms,
+            "ping_pongs": ping_pongs,
+            "lease_s": lease_s,
+            "boot_hold_s": boot_hold_s,
+            "announce_refresh_s": announce_refresh_s,
+            "stale_wait_s": stale_wait,
+            "references": list(references),
+        },
+    )
+    require_valid(new_settings, node["id"])
+
+    def print_created(code: api.PairingCode) -> None:
+        echo("The cluster is created and this gateway is active.")
+        _print_code(code, strip_prefix_length(sync["address"]))
+
+    return Output(send(api.CreateCluster(settings=new_settings)), print_created)
+
+
+def _by_kind(sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None) -> dict[LinkKind, LinkEndJson]:
+    """Return the link addresses that were given, by the kind of link."""
+    ends: dict[LinkKind, LinkEndJson | None] = {"sync": sync, "backup": backup, "service": service}
+    return {kind: end for kind, end in ends.items() if end}
+
+
+@command(Section.MEMBERSHIP, order=30)
+def pairing_code() -> Output:
+    """Print a new pairing code."""
+    return Output(send(api.CreatePairingCode()), _print_code)
+
+
+def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDRESS") -> None:
+    echo(f"Pairing code: {reply['code']}  (valid for {format_duration(reply['expires_in_s'])}, for one gateway)")
+    echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
+
+
+@command(Section.MEMBERSHIP, order=40)
+@click.argument("address", type=Parsed("ADDRESS[:PORT]", fields.peer))
+@click.argument("code", default="-")
+@link_options
+@yes_option
+def join(
+    address: str, code: str, sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None, yes: bool
+) -> Output:
+    """Join the cluster of another gateway.
+
+    This gateway's shared data is archived, and replaced with the other gateway's.
+
+    ADDRESS is that gateway's address, and CODE its pairing code. Without CODE, the code is read from standard input,
+    which keeps it out of the process list.
+    """
+    at_terminal = sys.stdin.isatty()
+    prompted = code == "-" and at_terminal
+    if prompted:
+        click.echo("Pairing code: ", nl=False, err=True)
+    if code == "-":
+        code = sys.stdin.readline().strip()
+    ends = {str(kind): end for kind, end in _by_kind(sync, backup, service).items()}
+    preview_request = api.PreviewJoin(address=address, code=code, ends=ends)
+    # A script that captures the output would wait at a question that nobody sees.
+    is_watched = prompted or (at_terminal and sys.stdout.isatty() and sys.stderr.isatty())
+    if is_watched and not yes and not wants_json():
+        preview = send(preview_request)
+        # A script that was started at a terminal passes the code. Only a warning may stop it.
+        if _print_preview(preview) and (prompted or preview["findings"]):
+            click.confirm("Replace this gateway's data and join?", abort=True, err=True)
+    elif not wants_json():
+        with suppress(ClusterError):  # the join reports its own errors
+            _print_preview(send(preview_request))
+    return Output(send(api.JoinCluster(address=address, code=code, ends=ends)), _print_joined)
+
+
+def _print_joined(result: api.JoinResult) -> None:
+    echo(f"This gateway has joined the cluster of {result['peer']}.")
+    for finding in result["findings"]:
+        print_finding(finding, err=True)
+
+
+def _print_preview(preview: api.JoinPreview) -> bool:
+    """Print both gateways' shared data on the error output. Return whether any is shared."""
+    amounts = text.compare_inventories(preview)
+    if not amounts:
+        return False
+    echo(text.describe_join_consequence(preview), err=True)
+    lines = [("", f"{preview['own']['name']} (replaced)", f"{preview['peer']['name']} (kept)"), *amounts]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    for label, own, peer in lines:
+        echo(f"  {label:{widths[0]}}  {own:>{widths[1]}}  {peer:>{widths[2]}}", err=True)
+    for finding in preview["findings"]:
+        print_finding(finding, err=True)
+    return True
+
+
+@command(Section.MEMBERSHIP, order=60)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Leave even if the other gateway is unreachable. If it is off, no gateway serves any more.",
+)
+@yes_option
+def leave(force: bool, yes: bool) -> Output:
+    """Take this gateway out of the cluster.
+
+    To remove a dead gateway, use `flask cluster replace` instead.
+    """
+    status = send(GetStatus())
+    if not yes and may_prompt() and status["cluster"] is not None:
+        for line in text.plan_leave(status):
+            echo(f"- {line}")
+        click.confirm("Leave the cluster?", abort=True)
+    reply = send(api.LeaveCluster(force=force))
+    return Output(reply, text.describe_departure(status, reply["peer_informed"]))
+
+
+@command(Section.MEMBERSHIP, order=50)
+@yes_option
+def replace(yes: bool) -> Output:
+    """Replace a gateway that is gone for good.
+
+    Removes the other gateway from the cluster and prints a pairing code for the new machine.
+    """
+    status = send(GetStatus())
+    if not yes and may_prompt() and status["peer"] is not None:
+        for line in text.plan_replace(status):
+            echo(f"- {line}")
+        click.confirm(f"Replace {status['peer']['name']}?", abort=True)
+    return Output(send(api.ReplacePeer()), _print_replaced)
+
+
+def _print_replaced(result: api.ReplaceResult) -> None:
+    echo(f"{result['replaced']} was removed from the cluster. This gateway continues alone.")
+    _print_code(result)
+
+
+@command(Section.MEMBERSHIP, order=10)
+def preflight() -> Output:
+    """Check this gateway without changing it."""
+    report = send(RunPreflight(settings=send(GetSettings())["settings"]))
+    return Output(report, _print_preflight, failed=any(finding["blocking"] for finding in report["findings"]))
+
+
+def _print_preflight(report: PreflightReport) -> None:
+    for check in report["checked"]:
+        echo(f"{'✓' if check['ok'] else '✕'} {check['text']}")
+    for finding in report["findings"]:
+        print_finding(finding)

@@ -1,0 +1,73 @@
+"""Creates a cluster of one gateway, which the other one then joins."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+from ..core.agent_config import AgentConfig
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import wall_time
+from ..core.node.cluster import Cluster, new_key
+from ..core.rpc.dispatch import handles
+from ..core.settings import revisions
+from ..core.settings.model import from_dict
+from ..core.settings.revisions import RevisionState
+from ..core.store.store import NodeStore
+from ..errors import ChecksFailed, Finding
+from ..replication.manager import ReplicationManager
+from ..settings.sync import complete_settings
+from . import api
+from .invitation import InvitationManager
+from .preflight import LocalPreflight
+
+
+class CreateHandler:
+    """:param replication: None if the database is never shared."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        config: AgentConfig,
+        preflight: LocalPreflight,
+        invitations: InvitationManager,
+        replication: ReplicationManager | None,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._config = config
+        self._preflight = preflight
+        self._invitations = invitations
+        self._replication = replication
+
+    @handles(api.CreateCluster)
+    def create_cluster(self, request: api.CreateCluster) -> api.PairingCode:
+        cluster = self._cluster
+        with cluster.change():
+            cluster.require_unformed()
+            former_id = cluster.node_id
+            cluster.become_own_machine()
+            settings = from_dict(
+                complete_settings(request.settings, None, cluster.node_id, self._config.node_name, former_id)
+            )
+            if [node.node_id for node in settings.nodes] != [cluster.node_id]:
+                raise ChecksFailed(
+                    [
+                        Finding(
+                            "node_count",
+                            Sentence("A cluster is created with this gateway alone."),
+                            Sentence("Leave the other gateway out, and let it join with a pairing code."),
+                        )
+                    ]
+                )
+            report = self._preflight.run(settings, None)
+            if report.blocking:
+                raise ChecksFailed(report.findings)
+            with self._replication.preparing_new_cluster() if self._replication else nullcontext():
+                key = new_key()
+                self._store.forget_cluster()
+                revision = revisions.draft(None, settings, cluster.node_id, self._config.node_name, wall_time(), key)
+                with cluster.state_lock:
+                    cluster.apply_settings(RevisionState(revision), keys=[key], claim=True)
+            self._store.record("created", "info", Sentence("A cluster was created on this gateway."))
+            return {**self._invitations.create_pairing_code(), "revision": revision.number}

@@ -1,0 +1,53 @@
+"""The form with which a gateway joins a cluster."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from wtforms import Field, FormField, StringField
+
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.settings.json_form import (
+    LinkEndJson,
+)
+from ..core.web.form_fields import Ports, clean, parsed_by, required
+from ..core.web.forms import ClusterForm
+from ..settings import fields
+from ..settings.forms import LINK_KINDS, EndForm
+
+
+class JoinForm(ClusterForm):
+    """Join the cluster of another gateway."""
+
+    address = StringField(
+        filters=[clean], validators=[required(Sentence("Enter the other gateway's address.")), parsed_by(fields.peer)]
+    )
+    code = StringField(filters=[clean], validators=[required(Sentence("Enter the pairing code."))])
+    sync = FormField(EndForm)
+    backup = FormField(EndForm)
+    service = FormField(EndForm)
+
+    def offer(self, ports: Ports) -> None:
+        """Set the choices of ports."""
+        for kind in LINK_KINDS:
+            self[kind].form.port.offer(ports)
+
+    def validate(self, extra_validators: Any = None) -> bool:
+        valid = bool(super().validate(extra_validators))
+        needed = self.sync.form.require(_("Enter this gateway's address on the sync link."))
+        return valid and needed
+
+    def ends(self) -> dict[str, LinkEndJson]:
+        """Return this gateway's ends by kind of link. Call it on a valid form only."""
+        return {kind: self[kind].form.end() for kind in LINK_KINDS if self[kind].form.is_filled}
+
+    def _field(self, path: list[str]) -> Field | None:
+        match path:
+            case ["address" | "code" as name]:
+                return self[name]
+            case ["links", kind, _node, *rest] if kind in LINK_KINDS:
+                return self[kind].form.field_at(rest)
+            case ["ends", kind, *rest] if kind in LINK_KINDS:
+                return self[kind].form.field_at(rest)
+        return None

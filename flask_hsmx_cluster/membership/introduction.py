@@ -1,0 +1,34 @@
+"""How this gateway introduces itself while pairing. Both gateways check each other's facts."""
+
+from __future__ import annotations
+
+import time
+
+from ..core.agent_config import AgentConfig
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.node.cluster import Cluster
+from ..files.config import declared_files
+from ..files.preflight import host_key
+from ..settings.preflight import MIN_PROTOCOL, GatewayInfo
+from ..version import PROTOCOL, __version__
+from .cloned_image import digest
+
+
+def describe_self(cluster: Cluster, heartbeat: HeartbeatService, config: AgentConfig) -> GatewayInfo:
+    """Return the facts that this gateway sends while pairing."""
+    settings = cluster.settings()
+    return GatewayInfo(
+        node_id=cluster.node_id,
+        name=config.node_name,
+        firmware=config.firmware_version,
+        version=__version__,
+        protocol=PROTOCOL,
+        protocol_least=max(MIN_PROTOCOL, settings.protocol if settings else 0),
+        http_port=config.http_port,
+        heartbeat_port=config.heartbeat_port,
+        wall_s=time.time(),
+        in_cluster=cluster.peer() is not None,
+        ports=tuple(heartbeat.ports()),
+        machine=digest(cluster.machine_id()),
+        host_key=digest(host_key(declared_files(config.files))),
+    )

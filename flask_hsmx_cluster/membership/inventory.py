@@ -1,0 +1,88 @@
+"""How much shared data a gateway holds. Joining replaces it, so the operator sees that of both gateways first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..core.agent_config import AgentConfig
+from ..core.i18n.sentence import Sentence, joined
+from ..core.values import Text, between, max_length, read
+from ..errors import ClusterError, Finding
+from ..files.preflight import MAX_COUNTED_FILES, count_files
+from ..replication.manager import ReplicationManager
+from ..replication.prepare.preflight import listed
+from ..replication.scope.scope import MAX_TABLES
+from .api import InventorySummary
+
+_Count = Annotated[int, between(0, 2**62)]
+_RowCounts = Annotated[dict[Text, _Count], max_length(MAX_TABLES)]
+_REVERSE_REMEDY = Sentence(
+    "To keep this gateway's data in use, do not join. Let the other gateway leave its cluster, create the cluster "
+    "here, and join from there."
+)
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """Each field is None if that data is not shared, or not known.
+
+    :param rows: by table.
+    :param database_bytes: the size of the shared tables. Versions 0.1.0 and 0.2.0 report nothing else.
+    """
+
+    rows: _RowCounts | None = None
+    files: _Count | None = None
+    database_bytes: _Count | None = None
+
+    def summarize(self, name: str) -> InventorySummary:
+        return {
+            "name": name,
+            "rows": None if self.rows is None else sum(self.rows.values()),
+            "files": self.files,
+            "more_files": self.files == MAX_COUNTED_FILES,
+            "database_bytes": self.database_bytes,
+        }
+
+
+def count_shared_data(config: AgentConfig, replication: ReplicationManager | None) -> Inventory:
+    """Count this gateway's shared rows and files."""
+    rows = None
+    if replication is not None:
+        with suppress(ClusterError, ValueError):  # the checks of the join name the cause
+            rows = read(_RowCounts | None, replication.count_rows())
+    return Inventory(rows, count_files(config))
+
+
+def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
+    """Warn if the joining gateway has more data than the one whose data it gets, or if that is not known."""
+    texts = []
+    if own.rows is not None and peer.rows is not None:
+        # By table, because a long log on the other gateway would hide this gateway's vouchers.
+        if larger_tables := [table for table, count in own.rows.items() if count > peer.rows.get(table, 0)]:
+            texts.append(
+                Sentence(
+                    "This gateway has more rows than %(peer)s in %(tables)s.",
+                    peer=peer_name,
+                    tables=listed(larger_tables),
+                )
+            )
+    elif _exceeds(own.database_bytes, peer.database_bytes):
+        texts.append(Sentence("This gateway's shared tables are larger than those of %(peer)s.", peer=peer_name))
+    if _exceeds(own.files, peer.files):
+        texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
+    if texts:
+        yield Finding("joiner_has_more", joined(texts), _REVERSE_REMEDY, blocking=False)
+    if (own.rows is None) != (peer.rows is None) and None in (own.database_bytes, peer.database_bytes):
+        yield Finding(
+            "rows_unknown",
+            Sentence("The rows of one gateway could not be counted, so this gateway may have more."),
+            Sentence("Check that both databases are prepared and running, and try again."),
+            blocking=False,
+        )
+
+
+def _exceeds(own: int | None, peer: int | None) -> bool:
+    return own is not None and peer is not None and own > peer

@@ -1,0 +1,384 @@
+"""Joining a cluster, on the gateway that shows the pairing code. :mod:`.join` is the counterpart."""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from ..core.agent_config import AgentConfig
+from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, with_keys
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.api import RelayedMessage
+from ..core.node.cluster import Cluster
+from ..core.node.handlers import answer_relayed
+from ..core.node.manager import Manager
+from ..core.node.peer import NOT_UNDERSTOOD, routes_between
+from ..core.node.scheduler import Periodic
+from ..core.rpc.client import read_json
+from ..core.rpc.dispatch import Dispatcher, handles
+from ..core.settings import revisions
+from ..core.settings.json_form import read_object
+from ..core.settings.model import Node, Settings, to_dict
+from ..core.settings.revisions import RevisionState
+from ..core.store.store import NodeStore, PairingState, PeerInfo
+from ..core.values import write
+from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
+from ..firewall import port_probes as preflight_ports
+from ..replication.manager import ReplicationManager
+from ..replication.prepare import preflight as replication_preflight
+from ..replication.prepare.preflight import GatewayData, SurveyedDatabase
+from ..settings import checks
+from ..settings.checks import EchoWindow
+from ..settings.preflight import GatewayInfo, Report
+from . import api, inventory, pairing, pairing_api, peer_api
+from .introduction import describe_self
+from .nodes import Ends, with_node
+from .pairing_api import PairingRequest
+
+log = logging.getLogger(__name__)
+
+#: How long a pairing message waits for another one, s.
+LOCK_TIMEOUT_S = 5.0
+EXPIRY_INTERVAL_S = 60.0
+
+
+@dataclass
+class _Joiner:
+    """The gateway that is joining.
+
+    :param database: None until it has reported a database, or if it shares none.
+    """
+
+    facts: GatewayInfo
+    ends: Ends
+    echo_window: EchoWindow | None = None
+    database: SurveyedDatabase | None = None
+
+
+class InvitationManager(Manager):
+    """Shows pairing codes, and answers the gateway that joins with one.
+
+    :param replication: None if the database is never shared.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        replication: ReplicationManager | None,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
+        self._replication = replication
+        self._lock = threading.Lock()
+        self._handlers = Dispatcher(PairingRequest, self)
+        self._offerer: pairing.Offerer | None = None
+        self._joiner: _Joiner | None = None
+        self._echo_window: EchoWindow | None = None
+
+    def periodic_jobs(self) -> Periodic:
+        return {"expire the pairing code": (EXPIRY_INTERVAL_S, self.expire_code)}
+
+    # -- the code ---------------------------------------------------------------------------------------------
+
+    @handles(api.CreatePairingCode)
+    def create_pairing_code(self) -> api.PairingCode:
+        """Return a new code, which invalidates the previous one.
+
+        :raises RequestRefused: not in a cluster, or it has two gateways.
+        """
+        revision_state = self._cluster.require_revision_state()
+        if self._cluster.has_peer(revision_state):
+            raise RequestRefused(
+                Sentence("The cluster already has two gateways."),
+                Sentence(
+                    "Let the other gateway leave first. If it has failed permanently, replace it "
+                    "on the status page or with `flask cluster replace`."
+                ),
+            )
+        code = pairing.new_code()
+        state = PairingState(pairing.code_hash(code), boot_time_s() + pairing.LIFETIME_S)
+        with self._lock:
+            self._store.set_pairing(state)
+            self._offerer = None
+        return {"code": code, "expires_in_s": pairing.LIFETIME_S}
+
+    @provides(api.STATUS)
+    def get_status(self) -> api.PairingStatus | None:
+        state = self._store.pairing()
+        left_s = state.expires_at_s - boot_time_s() if state else 0
+        if state is None or left_s <= 0 or state.joiner:
+            return None
+        return {"expires_in_s": int(left_s)}
+
+    def expire_code(self) -> None:
+        """Delete an expired code and its keys; a periodic job."""
+        state = self._store.pairing()
+        if state is not None and boot_time_s() >= state.expires_at_s:
+            with self._lock:
+                self._store.set_pairing(None)
+                self._offerer = None
+                self._joiner = None
+
+    # -- the encrypted channel --------------------------------------------------------------------------------
+
+    @handles(api.RelayPairingMessage)
+    def relay_pairing_message(self, request: api.RelayPairingMessage) -> RelayedMessage:
+        return answer_relayed(request.message, self.receive)
+
+    def receive(self, data: bytes) -> bytes:
+        """Return the answer to a message of the public pairing endpoint."""
+        if not self._lock.acquire(timeout=LOCK_TIMEOUT_S):
+            return pairing.refuse_as_busy()
+        try:
+            offerer = self._current_offerer()
+            return offerer.receive(data, boot_time_s(), self._dispatch) if offerer else pairing.refuse_without_code()
+        finally:
+            self._lock.release()
+
+    def _current_offerer(self) -> pairing.Offerer | None:
+        state = self._store.pairing()
+        if state is None or self._cluster.revision_state() is None:
+            self._offerer = None
+        elif self._offerer is None:
+            self._offerer = pairing.Offerer(
+                self._cluster.node_id,
+                state.code_hash,
+                state.expires_at_s,
+                state.joiner,
+                self._on_wrong_code,
+            )
+        return self._offerer
+
+    def _on_wrong_code(self) -> None:
+        self._store.record(
+            "pairing_attempt",
+            "warning",
+            Sentence("A wrong pairing code was sent to this gateway."),
+            [
+                Sentence("the correct code is still valid"),
+                Sentence("further wrong codes are not recorded until a new code is shown"),
+            ],
+        )
+
+    def _dispatch(self, joiner_id: str, payload: bytes) -> bytes:
+        """Answer a request of a joiner that knows the code; never raises."""
+        answer: dict[str, object]
+        try:
+            request = self._read_request(payload)
+            request.note_sender(joiner_id)
+            answer = {"ok": True, "result": write(self._handlers.dispatch(request)) or {}}
+        except ClusterError as error:
+            answer = {"ok": False, "error": error.as_dict()}
+        except ValueError as error:  # well-formed facts may still be inconsistent
+            answer = {"ok": False, "error": _refuse_invalid(error).as_dict()}
+        except Exception:
+            log.exception("A pairing step failed")
+            refusal = RequestRefused(
+                Sentence("The other gateway could not complete the request."),
+                Sentence("For details, run `journalctl -u hsmx-cluster-agent` on the other gateway."),
+            )
+            answer = {"ok": False, "error": refusal.as_dict()}
+        return json.dumps(with_keys(answer)).encode()
+
+    def _read_request(self, payload: bytes) -> PairingRequest[object]:
+        try:
+            message = read_json(payload)
+            return self._handlers.read(message["verb"], read_object(message["arguments"]))
+        except (ValueError, KeyError, TypeError, RequestRefused) as error:
+            raise _refuse_invalid(error) from None
+
+    # -- the requests of the joining gateway ------------------------------------------------------------------
+
+    @handles(pairing_api.Introduce)
+    def introduce(self, request: pairing_api.Introduce) -> pairing_api.Introduction:
+        facts = request.facts
+        joiner_id = request.sender
+        if facts.node_id != joiner_id:
+            raise ValueError("the node id is not the sender's")
+        revision_state = self._cluster.require_revision_state()
+        own = describe_self(self._cluster, self._heartbeat, self._config)
+        if self._has_another_peer(revision_state, joiner_id):
+            raise ChecksFailed(list(checks.check_membership(False, own)))
+        if facts.protocol < revision_state.applied.settings.protocol:  # it could not read the settings in the reply
+            raise ChecksFailed(list(checks.check_versions(own, facts)))
+        self._joiner = _Joiner(facts, request.ends)
+        member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
+        # A joiner that is already a member has lost a reply. It does not count as another gateway.
+        own_facts = replace(own, in_cluster=False)
+        return {"facts": own_facts, "settings": to_dict(revision_state.applied.settings), "member": member}
+
+    @handles(pairing_api.GetInventory)
+    def get_inventory(self, request: pairing_api.GetInventory) -> inventory.Inventory:
+        self._require_joiner(request.sender)
+        return inventory.count_shared_data(self._config, self._replication)
+
+    @handles(pairing_api.SurveyDatabase)
+    def survey_database(self, request: pairing_api.SurveyDatabase) -> pairing_api.DatabaseSurvey:
+        joiner = self._require_joiner(request.sender)
+        joiner.database = request.database
+        return {"database": self._survey_own_database(self._settings_with(joiner)).database}
+
+    @handles(pairing_api.GetLayouts)
+    def get_layouts(self, request: pairing_api.GetLayouts) -> pairing_api.TableLayouts:
+        self._require_joiner(request.sender)
+        names = request.names[: replication_preflight.MAX_LAYOUTS]
+        layouts = self._replication.layouts(names) if self._replication else {}
+        return {"layouts": [layout.to_dict() for layout in layouts.values()]}
+
+    def _survey_own_database(self, settings: Settings) -> GatewayData:
+        database = self._replication.survey(settings) if self._replication else None
+        return GatewayData(
+            self._config.node_name, replication_preflight.with_node_identity(database, self._cluster.node_id)
+        )
+
+    @handles(pairing_api.StartEcho)
+    def start_echo(self, request: pairing_api.StartEcho) -> None:
+        joiner = self._require_joiner(request.sender)
+        own_id = self._cluster.node_id
+        routes = routes_between(self._settings_with(joiner), own_id, request.sender)
+        if self._echo_window is not None:
+            self._echo_window.result()  # one at a time: each has threads and sockets
+        self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
+        joiner.echo_window = self._echo_window
+        joiner.echo_window.open()
+        joiner.echo_window.start(2 * checks.ECHO_WINDOW_S)
+
+    @handles(pairing_api.GetEchoResult)
+    def get_echo_result(self, request: pairing_api.GetEchoResult) -> pairing_api.EchoResult:
+        joiner = self._require_joiner(request.sender)
+        heard = joiner.echo_window.result() if joiner.echo_window else []
+        return {"heard": heard}
+
+    @handles(pairing_api.ProposeJoin)
+    def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
+        joiner = self._require_joiner(request.sender)
+        cluster = self._cluster
+        settings = self._settings_with(joiner)
+        own = describe_self(cluster, self._heartbeat, self._config)
+        report = Report()
+        report.add("settings", checks.check_settings(settings, own, joiner.facts))
+        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
+        report.add("disk", list(checks.check_disk(self._config.state_dir)))
+        report.add("versions", list(checks.check_versions(own, joiner.facts)))
+        report.add("port_names", list(checks.check_port_names(settings, own, joiner.facts)))
+        routes = routes_between(settings, own.node_id, request.sender)
+        report.add("http", list(checks.check_http(routes, joiner.facts)))
+        report.add("database", list(self._check_database(joiner, settings)))
+        if report.blocking:
+            raise ChecksFailed(report.findings)
+        for finding in preflight_ports.check_files(routes, own, joiner.facts, self._config):
+            self._store.record("preflight", "warning", finding.text, [finding.remedy])
+        with cluster.change(), cluster.state_lock:
+            revision_state = cluster.require_revision_state()
+            if revision_state.applied.settings == settings:
+                revision = revision_state.applied
+                lineage = revision_state.lineage
+            else:
+                name = self._config.node_name
+                key = cluster.signing_key()
+                drafted = revisions.draft(revision_state, settings, own.node_id, name, wall_time(), key)
+                prepared = revisions.prepare(revision_state, drafted)
+                self._store.save_revision_state(prepared)
+                revision = drafted
+                lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
+        return {
+            "revision": revision.to_dict(),
+            "lineage": list(lineage),
+            "keys": self._store.keys(),
+            "retired_keys": self._store.retired_keys(),
+            "facts": cluster.own_info(),
+        }
+
+    def _check_database(self, joiner: _Joiner, settings: Settings) -> Iterator[Finding]:
+        """Repeat the joiner's database checks, and check that its database is reachable."""
+        own = self._survey_own_database(settings)
+        other = GatewayData(joiner.facts.name, joiner.database)
+        yield from replication_preflight.check_own(own)
+        yield from replication_preflight.check_both(joiner=other, creator=own)
+        if own.database is not None and joiner.database is not None:
+            routes = routes_between(settings, self._cluster.node_id, joiner.facts.node_id)
+            yield from replication_preflight.check_port(routes, joiner.database.port, joiner.facts.name)
+
+    @handles(pairing_api.CommitJoin)
+    def commit_join(self, request: pairing_api.CommitJoin) -> pairing_api.CommitResult:
+        joiner = self._require_joiner(request.sender)
+        cluster = self._cluster
+        joiner_id = request.sender
+        digest = request.digest
+        facts = joiner.facts
+        with cluster.change(), cluster.state_lock:
+            revision_state = cluster.require_revision_state()
+            if revision_state.applied.digest != digest:
+                former_peer = self._store.peer()
+                applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
+                self._store.set_peer(
+                    PeerInfo(joiner_id, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
+                )
+                try:
+                    cluster.apply_settings(applied)
+                except BaseException:
+                    self._store.set_peer(former_peer)
+                    self._store.save_revision_state(revisions.abort(revision_state, digest))
+                    raise
+                self._store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
+            self._reserve_code_for(joiner_id)
+        return {"done": True}
+
+    @handles(pairing_api.AbortJoin)
+    def abort_join(self, request: pairing_api.AbortJoin) -> None:
+        self._require_joiner(request.sender)
+        with self._cluster.state_lock:
+            revision_state = self._cluster.require_revision_state()
+            self._store.save_revision_state(revisions.drop_prepared(revision_state, self._cluster.node_id))
+        self._joiner = None
+
+    @handles(peer_api.ConfirmJoin)
+    def confirm_join(self, request: peer_api.ConfirmJoin) -> peer_api.JoinConfirmation:
+        """Answer a joiner that lost the reply to its commit. A *no* is final: it drops the prepared revision."""
+        digest = request.digest
+        with self._cluster.state_lock:
+            revision_state = self._cluster.require_revision_state()
+            if revision_state.knows(digest):
+                return {"member": True}
+            self._store.save_revision_state(revisions.abort(revision_state, digest))
+        return {"member": False}
+
+    def _reserve_code_for(self, joiner_id: str) -> None:
+        """Only this joiner may use the code from now on, to recover a lost answer."""
+        state = self._store.pairing()
+        if state is not None and not state.joiner:
+            self._store.set_pairing(replace(state, joiner=joiner_id))
+        if self._offerer is not None:
+            self._offerer.joiner = joiner_id
+
+    def _require_joiner(self, joiner_id: str) -> _Joiner:
+        if self._joiner is None or self._joiner.facts.node_id != joiner_id:
+            raise RequestRefused(
+                Sentence("Another gateway has started to join in the meantime."),
+                Sentence("Join again from the gateway that you want in the cluster."),
+            )
+        return self._joiner
+
+    def _settings_with(self, joiner: _Joiner) -> Settings:
+        settings = self._cluster.require_settings()
+        return with_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
+
+    @staticmethod
+    def _has_another_peer(revision_state: RevisionState, joiner_id: str) -> bool:
+        nodes = revision_state.applied.settings.nodes
+        return len(nodes) == 2 and all(node.node_id != joiner_id for node in nodes)
+
+
+def _refuse_invalid(error: Exception) -> RequestRefused:
+    log.warning("A joining gateway sent an invalid request: %r", error)
+    return RequestRefused(NOT_UNDERSTOOD, Sentence("Update its firmware."))

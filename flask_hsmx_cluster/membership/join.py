@@ -1,0 +1,427 @@
+"""Joining a cluster, on the gateway where the code is entered. :mod:`.pairing_api` describes the protocol."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import ip_address
+
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC, Recipient, routes_between
+from ..core.node.scheduler import Periodic
+from ..core.rpc.client import read_json, result_from_dict
+from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute, Post, parse_address
+from ..core.rpc.request import Reply
+from ..core.settings import revisions
+from ..core.settings.model import Node, Settings, from_dict, to_dict
+from ..core.settings.revisions import Revision, RevisionRefused, RevisionState
+from ..core.store.store import MAX_RETIRED_KEYS, NodeStore
+from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
+from ..files.preflight import check_files
+from ..firewall import port_probes
+from ..interfaces.other_managers import check_managers, managers_of
+from ..replication.manager import ReplicationManager
+from ..replication.prepare import preflight as replication_preflight
+from ..replication.prepare.preflight import GatewayData, SurveyedDatabase
+from ..settings import checks, rules
+from ..settings.checks import EchoWindow
+from ..settings.credentials import without_passwords
+from ..settings.preflight import GatewayInfo, Report
+from . import api, inventory, pairing, pairing_api, peer_api
+from .cloned_image import check_image
+from .introduction import describe_self
+from .inventory import Inventory
+from .nodes import Ends, read_link_ends, with_node
+from .pairing_api import PairingRequest
+from .path_mtu import PathMtu
+
+log = logging.getLogger(__name__)
+
+#: One request inside the pairing channel is answered within this time, s.
+ANSWER_TIMEOUT_S = 15.0
+COMMIT_TRIES = 3
+FINISH_INTERVAL_S = 10.0
+#: Limit on the cluster keys that a joiner accepts.
+MAX_KEYS = 8
+
+
+class InvalidReply(PairingFailed):
+    """The inviter has answered, but not in the declared form."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            Sentence("The other gateway's answer is invalid."),
+            Sentence("Check that both gateways run current firmware."),
+        )
+
+
+class _Conversation:
+    """Requests inside the pairing channel, each repeated byte for byte if its reply is lost."""
+
+    def __init__(self, joiner: pairing.Joiner, post: Post, route: PeerRoute, port: int, path: str) -> None:
+        self._joiner = joiner
+        self._post = post
+        self.route = route
+        self.port = port
+        self._path = path
+
+    def exchange_keys(self) -> None:
+        self._joiner.on_offer(self._post_with_retries(self._joiner.hello(), 1))
+
+    def send(self, request: PairingRequest[Reply], tries: int = 2) -> Reply:
+        """Send a request to the inviter, and return its checked reply.
+
+        :raises ClusterError: it refused, cannot be reached, or its reply is invalid.
+        """
+        payload = json.dumps({"verb": request.wire_name, "arguments": request.to_json()}).encode()
+        answer = self._joiner.on_answer(self._post_with_retries(self._joiner.request(payload), tries))
+        try:
+            return request.read_reply(result_from_dict(read_json(answer)))
+        except ValueError:
+            raise InvalidReply() from None
+
+    def abort(self) -> None:
+        with suppress(ClusterError):  # the inviter drops a prepared revision automatically, too
+            self.send(pairing_api.AbortJoin(), tries=1)
+
+    def _post_with_retries(self, data: bytes, tries: int) -> bytes:
+        for tries_left in reversed(range(tries)):
+            try:
+                return self._post((self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
+            except PeerUnavailable:
+                if not tries_left:
+                    raise
+        raise AssertionError("unreachable: tries is positive")
+
+
+class JoinManager(Manager):
+    """Joins another gateway's cluster.
+
+    :param post: sends bytes to the peer.
+    :param replication: None if the database is never shared.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        post: Post,
+        path_mtu: PathMtu,
+        replication: ReplicationManager | None,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
+        self._rpc = rpc
+        self._post = post
+        self._path_mtu = path_mtu
+        self._replication = replication
+
+    def periodic_jobs(self) -> Periodic:
+        return {"finish joining": (FINISH_INTERVAL_S, self.finish)}
+
+    def alarms(self) -> Iterator[Alarm]:
+        cluster = self._cluster
+        if cluster.revision_state() is None and not cluster.foreign and self._store.joining() is not None:
+            yield Alarm(
+                "joining",
+                "warning",
+                Sentence("The other gateway has not confirmed that this gateway has joined."),
+                Sentence(
+                    "The agent retries automatically. Check that the other gateway is reachable. If it is gone "
+                    "for good, choose “Cancel joining” or run `flask cluster leave --force`."
+                ),
+            )
+
+    @handles(api.JoinCluster)
+    def join_cluster(self, request: api.JoinCluster) -> api.JoinResult:
+        """A refusal changes neither gateway."""
+        ends = read_link_ends(request.ends)
+        with self._cluster.change():
+            conversation = self._connect(request.address, request.code, ends)
+            own = self._describe_self()
+            inviter, settings, is_member = _introduce(conversation, own, ends)
+            report = self._run_preflight(conversation, own, inviter, settings, is_member)
+            if report.blocking:
+                conversation.abort()
+                raise ChecksFailed(report.findings)
+            if self._replication is not None:
+                self._replication.renew_secrets()
+            self._commit(conversation, settings, conversation.route.remote, conversation.port)
+            for finding in report.findings:  # only warnings are left
+                self._store.record("preflight", "warning", finding.text, [finding.remedy])
+        warnings = [*report.findings, *self._path_mtu.findings()]
+        if self._replication is not None:
+            warnings += self._replication.await_replication_start()
+        return {
+            "settings": without_passwords(to_dict(settings)),
+            "peer": inviter.name,
+            "findings": [finding.as_dict() for finding in warnings],
+        }
+
+    @handles(api.PreviewJoin)
+    def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
+        """The code stays valid for the join."""
+        ends = read_link_ends(request.ends)
+        with self._cluster.change():
+            conversation = self._connect(request.address, request.code, ends)
+            facts = self._describe_self()
+            inviter, settings, _member = _introduce(conversation, facts, ends)
+            own = inventory.count_shared_data(self._config, self._replication)
+            peer = _fetch_inventory(conversation)
+            if peer.database_bytes is not None and self._replication is not None:
+                own = replace(own, database_bytes=_size_of(self._replication.survey(settings)))
+            return {
+                "own": own.summarize(facts.name),
+                "peer": peer.summarize(inviter.name),
+                "findings": [finding.as_dict() for finding in inventory.check_direction(own, peer, inviter.name)],
+            }
+
+    def _describe_self(self) -> GatewayInfo:
+        return describe_self(self._cluster, self._heartbeat, self._config)
+
+    def _connect(self, address: str, code: str, ends: Ends) -> _Conversation:
+        """Check the request and this gateway, and open the pairing channel."""
+        cluster = self._cluster
+        cluster.require_unformed()
+        host, port = parse_address(address, self._config.http_port)
+        secret = pairing.code_hash(code)
+        cluster.become_own_machine()
+        self._check_ends(self._describe_self(), ends)
+        return self._open_conversation(PeerRoute(_choose_source_address(host, ends), host), port, secret)
+
+    def _open_conversation(self, route: PeerRoute, port: int, secret: bytes) -> _Conversation:
+        """Exchange keys, and take a new node id if both gateways have the same one from a cloned image.
+
+        The reply cannot come from this gateway itself, which offers no pairing outside a cluster.
+        """
+        cluster = self._cluster
+
+        def exchange_keys() -> _Conversation:
+            joiner = pairing.Joiner(cluster.node_id, secret)
+            conversation = _Conversation(joiner, self._post, route, port, self._config.pair_path)
+            conversation.exchange_keys()
+            return conversation
+
+        try:
+            return exchange_keys()
+        except pairing.SameIdentity:
+            cluster.renew_identity()
+            return exchange_keys()
+
+    def finish(self) -> str:
+        """Find out whether an agreed join is in force on the peer, and follow; a periodic job."""
+        if self._cluster.foreign or self._store.joining() is None:
+            return "nothing to finish"
+        try:
+            with self._cluster.change():
+                joining = self._store.joining()
+                return self._confirm_with_peer(*joining) if joining else "nothing to finish"
+        except (PeerUnavailable, RequestRefused) as error:
+            return f"not yet: {error.message}"
+
+    def _check_ends(self, own: GatewayInfo, ends: Ends) -> None:
+        """Check what can be checked without the peer."""
+        state_dir = self._config.state_dir
+        addresses = [str(end.address.ip) for end in ends.values()]
+        findings = [
+            *checks.check_disk(state_dir),
+            *(finding for kind, end in ends.items() for finding in rules.check_end(own.ports, own.name, kind, end)),
+            *checks.check_heartbeat_port(addresses, own.heartbeat_port),
+        ]
+        if "sync" not in ends:
+            findings.append(
+                Finding(
+                    "sync_missing",
+                    Sentence("There is no sync link."),
+                    Sentence("Choose this gateway's interface for the sync link."),
+                    "ends.sync.port",
+                )
+            )
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
+
+    def _run_preflight(
+        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
+    ) -> Report:
+        report = Report()
+        probe = self._heartbeat.probe_address
+        report.add("membership", list(checks.check_membership(False, inviter)))
+        report.add("versions", list(checks.check_versions(own, inviter)))
+        report.add("clock", list(checks.check_clock(own.wall_s, inviter)))
+        report.add("image", list(check_image(own, inviter)))
+        report.add("port_names", list(checks.check_port_names(settings, own, inviter)))
+        report.add("settings", checks.check_settings(settings, own, inviter))
+        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
+        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        if report.blocking:
+            return report  # the remaining checks would report the same problem
+        report.add("same_network", list(checks.check_same_network(settings, inviter, probe)))
+        routes = routes_between(settings, own.node_id, inviter.node_id)
+        report.add("http", list(checks.check_http(routes, inviter)))
+        config = self._config
+        report.add("files", list(check_files(config)))
+        if not report.blocking:
+            report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
+        report.add("database", list(self._check_database(conversation, own, inviter, settings)))
+        if not is_member:  # a member's heartbeat port is in use, and was tried before
+            heard, peer_heard = self._exchange_echoes(conversation, routes, own.heartbeat_port)
+            findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
+            report.add("heartbeats", list(findings))
+        return report
+
+    def _check_database(
+        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
+    ) -> Iterator[Finding]:
+        """Exchange database facts with the peer, and yield the obstacles to replication."""
+        survey = self._replication.survey(settings) if self._replication else None
+        own_database = replication_preflight.with_node_identity(survey, own.node_id)
+        peer_database = conversation.send(pairing_api.SurveyDatabase(database=own_database))["database"]
+        own_data = GatewayData(own.name, own_database)
+        peer_data = GatewayData(inviter.name, peer_database)
+        yield from replication_preflight.check_own(own_data)
+        yield from replication_preflight.check_own(peer_data)
+        yield from replication_preflight.check_both(own_data, peer_data)
+        if self._replication is None or own_database is None or peer_database is None:
+            return
+        if names := replication_preflight.tables_that_differ(own_database, peer_database):
+            reply = conversation.send(pairing_api.GetLayouts(names=names))
+            try:
+                peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
+            except ValueError:
+                raise InvalidReply() from None
+            yield from replication_preflight.check_layouts(
+                own.name, self._replication.layouts(names), inviter.name, peer_layouts
+            )
+        routes = routes_between(settings, own.node_id, inviter.node_id)
+        yield from replication_preflight.check_port(routes, peer_database.port, inviter.name)
+
+    @staticmethod
+    def _exchange_echoes(
+        conversation: _Conversation, routes: Mapping[str, PeerRoute], port: int
+    ) -> tuple[list[str], list[str]]:
+        token = os.urandom(32)
+        window = EchoWindow(routes, port, token)
+        window.open()
+        try:
+            conversation.send(pairing_api.StartEcho(token=token))
+            window.start()
+        finally:
+            heard = window.result()
+        return heard, conversation.send(pairing_api.GetEchoResult()).get("heard", [])
+
+    def _commit(self, conversation: _Conversation, settings: Settings, host: str, port: int) -> None:
+        try:
+            proposal = conversation.send(pairing_api.ProposeJoin())
+            keys = proposal["keys"][:MAX_KEYS]
+            revision = Revision.from_dict(proposal["revision"])
+            revision.verify(keys)
+            is_as_checked = revision.settings == settings
+        except (InvalidReply, RevisionRefused):
+            is_as_checked = False
+        if not is_as_checked:
+            conversation.abort()
+            raise PairingFailed(
+                Sentence("The other gateway's settings changed in the meantime."), Sentence("Join again.")
+            )
+        digest = revision.digest
+        retired_keys = proposal.get("retired_keys", ())[:MAX_RETIRED_KEYS]
+        lineage = tuple(ancestor[:64] for ancestor in proposal["lineage"][: revisions.MAX_LINEAGE])
+        self._store.begin_joining(revision, keys, retired_keys, proposal["facts"], host, port)
+        try:
+            conversation.send(pairing_api.CommitJoin(digest=digest), COMMIT_TRIES)
+        except ClusterError as error:
+            # The commit may have succeeded with only its reply lost. Only the peer knows.
+            log.warning("The answer to the commit is missing: %s", error.message)
+            if self._confirm_with_peer(revision, host, port) != "joined":
+                raise
+            return
+        self._apply(RevisionState(revision, lineage, peer_digest=digest))
+
+    def _confirm_with_peer(self, revision: Revision, host: str, port: int) -> str:
+        cluster = self._cluster
+        facts = self._store.peer()
+        if facts is None:
+            self._store.forget_cluster()
+            return "given up: the other gateway is unknown"
+        link_routes = routes_between(revision.settings, cluster.node_id, facts.node_id)
+        routes = (PeerRoute("", host), *link_routes.values())
+        target = Recipient(facts.node_id, port, routes, self._store.keys())
+        try:
+            answer = self._rpc.send(peer_api.ConfirmJoin(digest=revision.digest), to=target)
+        except PeerUnavailable as error:
+            raise PeerUnavailable(
+                Sentence(
+                    "Both gateways agreed, but the other gateway's final confirmation is missing: %(why)s",
+                    why=error.message,
+                ),
+                Sentence("This gateway keeps asking and joins automatically. You can also join again."),
+            ) from None
+        if not answer["member"]:
+            self._store.forget_cluster()
+            return "given up: the other gateway has not applied the join"
+        self._apply(RevisionState(revision, peer_digest=revision.digest))
+        return "joined"
+
+    def _apply(self, revision_state: RevisionState) -> None:
+        cluster = self._cluster
+        with cluster.state_lock:
+            try:
+                self._heartbeat.apply(cluster.membership(revision_state))
+            except ClusterError:
+                # The peer has applied settings that fail here. Leave, so that it does not wait for us.
+                self._heartbeat.apply(None)
+                peer_recipient = self._rpc.peer(revision_state)
+                self._store.forget_cluster()
+                with suppress(ClusterError):
+                    self._rpc.send(peer_api.AnnounceLeave(), timeout_s=4.0, to=peer_recipient)
+                raise
+            self._store.finish_joining(revision_state)
+        peer = self._store.peer()
+        self._store.record(
+            "joined",
+            "info",
+            Sentence("This gateway has joined %(name)s.", name=peer.name)
+            if peer
+            else Sentence("This gateway has joined a cluster."),
+        )
+
+
+def _introduce(conversation: _Conversation, own: GatewayInfo, ends: Ends) -> tuple[GatewayInfo, Settings, bool]:
+    """Return the inviter's facts, its settings with this gateway in them, and whether this one is a member already."""
+    reply = conversation.send(pairing_api.Introduce(facts=own, ends=ends))
+    settings = with_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
+    return reply["facts"], settings, reply["member"]
+
+
+def _fetch_inventory(conversation: _Conversation) -> Inventory:
+    """Return the inviter's inventory. Versions 0.1.0 and 0.2.0 have none, but their survey has the tables' size."""
+    with suppress(RequestRefused):
+        return conversation.send(pairing_api.GetInventory())
+    database = conversation.send(pairing_api.SurveyDatabase(database=None))["database"]
+    return Inventory(database_bytes=_size_of(database))
+
+
+def _size_of(database: SurveyedDatabase | None) -> int | None:
+    """Return the size of the shared tables; None if they could not be inspected."""
+    return database.shared_bytes if database and database.tables else None
+
+
+def _choose_source_address(host: str, ends: Ends) -> str:
+    """Return the own address whose network an address is in; empty to let the kernel choose."""
+    address = ip_address(host)
+    return next((str(end.address.ip) for end in ends.values() if address in end.address.network), "")

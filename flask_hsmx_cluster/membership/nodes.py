@@ -1,0 +1,82 @@
+"""Adds a gateway and its ends of the links to the settings, and removes one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from ipaddress import ip_interface
+
+from ..core.i18n.sentence import Sentence
+from ..core.settings import interfaces as interfaces_config
+from ..core.settings.model import PREFERRED_DELAY_MIN, Link, LinkEnd, LinkKind, Node, Settings
+from ..errors import ChecksFailed, Finding
+
+LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
+
+Ends = Mapping[LinkKind, LinkEnd]
+
+
+def read_link_ends(data: object) -> dict[LinkKind, LinkEnd]:
+    """Return the ends of links from their dict form.
+
+    :raises ChecksFailed: they are malformed; the finding names the field.
+    """
+    if not isinstance(data, dict) or not set(data) <= set(LINK_KINDS):
+        raise ChecksFailed(
+            [
+                Finding(
+                    "malformed",
+                    Sentence("The links' interfaces and addresses are invalid."),
+                    Sentence("Give an interface and an address for each link: sync, backup, service."),
+                )
+            ]
+        )
+    ends: dict[LinkKind, LinkEnd] = {}
+    for kind in LINK_KINDS:
+        end = data.get(kind)
+        if end is None:
+            continue
+        try:
+            port = end["port"]
+            address = ip_interface(end["address"])
+            if not isinstance(port, str) or len(port) > 64 or not isinstance(end["address"], str):
+                raise ValueError("port")
+        except (KeyError, TypeError, ValueError):
+            raise ChecksFailed(
+                [
+                    Finding(
+                        "address",
+                        Sentence("The %(kind)s link's interface or address is invalid.", kind=kind),
+                        Sentence("Enter an interface and an address with prefix length, for example 192.0.2.10/24."),
+                        f"ends.{kind}.address",
+                    )
+                ],
+            ) from None
+        ends[kind] = LinkEnd(port, address)
+    return ends
+
+
+def with_node(settings: Settings, node: Node, ends: Ends) -> Settings:
+    """Return settings with a second gateway and its ends of the links in them."""
+    others = tuple(member for member in settings.nodes if member.node_id != node.node_id)
+    links = {link.kind: {key: end for key, end in link.ends.items() if key != node.node_id} for link in settings.links}
+    for kind, end in ends.items():
+        links.setdefault(kind, {})[node.node_id] = end
+    return replace(
+        settings,
+        nodes=(*others, node),
+        links=tuple(Link(kind, links[kind]) for kind in LINK_KINDS if kind in links),
+    )
+
+
+def without_node(settings: Settings, node_id: str) -> Settings:
+    """Return settings with a gateway, its ends of the links and its own addresses taken out."""
+    return replace(
+        settings,
+        nodes=tuple(node for node in settings.nodes if node.node_id != node_id),
+        links=tuple(
+            Link(link.kind, {key: end for key, end in link.ends.items() if key != node_id}) for link in settings.links
+        ),
+        interfaces=interfaces_config.without(settings.interfaces, node_id),
+        advanced=replace(settings.advanced, preferred="", preferred_delay_min=PREFERRED_DELAY_MIN[1]),
+    )

@@ -1,0 +1,155 @@
+"""The requests of a joining gateway inside the encrypted channel of :mod:`.pairing`.
+
+::
+
+    joiner                                   inviter
+    introduce  facts, ends         ->        facts, settings
+    survey     own database        ->        its database; where both look different, `layouts` asks for more
+    echo       token               ->        (both send and listen on every link)
+    echo_result                    ->        which links were heard
+    propose                        ->        checks itself, prepares; cluster keys and the signed settings
+    (stores what was agreed)
+    commit     digest              ->        puts the settings in force
+    (puts the settings in force)
+
+A preview is a conversation of its own: ``introduce``, then ``inventory``. It does not use the code up.
+
+Before ``commit``, the only change is a prepared revision, which is dropped automatically. If the reply to ``commit`` is
+lost, the joiner repeats it. It then keeps asking with the cluster key, even after a restart:
+:meth:`.join.JoinManager.finish`.
+"""
+
+from __future__ import annotations
+
+from types import NoneType
+from typing import Annotated, NotRequired, TypedDict
+
+from ..core.rpc.request import Reply, Request, unchecked_reply
+from ..core.settings.json_form import RevisionJson, SettingsArgument, read_object
+from ..core.settings.keys import Key
+from ..core.store.store import PeerInfo
+from ..core.values import matches, read
+from ..replication.prepare.preflight import SurveyedDatabase
+from ..replication.scope.table_schema import LayoutJson
+from ..settings.preflight import GatewayInfo
+from .inventory import Inventory
+from .nodes import Ends, read_link_ends
+
+
+class PairingRequest(Request[Reply]):
+    """A request of a gateway that has proved the pairing code. It has no cluster key, so this is no peer request.
+
+    :ivar sender: on a received request, the node id of the joining gateway.
+    """
+
+    sender = ""
+
+    def __init_subclass__(cls, name: str) -> None:
+        super().__init_subclass__()
+        cls.wire_name = name
+
+    def note_sender(self, node_id: str) -> None:
+        vars(self)["sender"] = node_id
+
+    def read_reply(self, data: object) -> Reply:
+        """Return a received reply as its declared type.
+
+        :raises ValueError: it does not fit.
+        """
+        reply_type = self.reply_type()
+        return unchecked_reply(self, None if reply_type is NoneType else read(reply_type, data))
+
+
+def _read_key(data: object) -> Key:
+    key = read(Key, data)
+    if not 1 <= key.key_id <= 255 or len(key.secret) != 32:
+        raise ValueError("expected a cluster key")
+    return key
+
+
+ClusterKeys = tuple[Annotated[Key, _read_key], ...]
+#: None for a gateway that shares no database.
+Database = Annotated[SurveyedDatabase, SurveyedDatabase.from_dict] | None
+
+
+class Introduction(TypedDict):
+    """``member`` is true if the settings name the joiner already, because it has lost a reply."""
+
+    facts: GatewayInfo
+    settings: SettingsArgument
+    member: bool
+
+
+class Introduce(PairingRequest[Introduction], name="introduce"):
+    """Begin a conversation. ``ends`` are the joiner's ends of the links."""
+
+    facts: GatewayInfo
+    ends: Annotated[Ends, read_link_ends]
+
+
+class GetInventory(PairingRequest[Inventory], name="inventory"):
+    """Ask how much shared data the inviter has. Versions 0.1.0 and 0.2.0 do not know this request."""
+
+
+class DatabaseSurvey(TypedDict):
+    database: Database
+
+
+class SurveyDatabase(PairingRequest[DatabaseSurvey], name="survey"):
+    """Describe the joiner's database, and ask for the inviter's."""
+
+    database: Database
+
+
+class TableLayouts(TypedDict):
+    layouts: list[Annotated[LayoutJson, read_object]]
+
+
+class GetLayouts(PairingRequest[TableLayouts], name="layouts"):
+    """Ask for the layouts of tables whose digests differ."""
+
+    names: list[str]
+
+
+class StartEcho(PairingRequest[None], name="echo"):
+    """Have the inviter send a token to the heartbeat port on every link, and listen for it."""
+
+    token: Annotated[bytes, matches("[0-9a-fA-F]{64}")]
+
+
+class EchoResult(TypedDict):
+    """The kinds of links on which the token arrived."""
+
+    heard: NotRequired[list[str]]
+
+
+class GetEchoResult(PairingRequest[EchoResult], name="echo_result"):
+    """Ask on which links the inviter has heard the joiner."""
+
+
+class JoinProposal(TypedDict):
+    """The signed settings with both gateways, the digests of their ancestors, and the cluster's keys."""
+
+    revision: Annotated[RevisionJson, read_object]
+    lineage: list[str]
+    keys: ClusterKeys
+    retired_keys: NotRequired[ClusterKeys]
+    facts: PeerInfo
+
+
+class ProposeJoin(PairingRequest[JoinProposal], name="propose"):
+    """Have the inviter run its checks, and prepare the revision."""
+
+
+class CommitResult(TypedDict):
+    done: NotRequired[bool]
+
+
+class CommitJoin(PairingRequest[CommitResult], name="commit"):
+    """Have the inviter apply the prepared revision."""
+
+    digest: str
+
+
+class AbortJoin(PairingRequest[None], name="abort"):
+    """Have the inviter drop the prepared revision."""

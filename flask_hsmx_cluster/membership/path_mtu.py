@@ -1,0 +1,350 @@
+"""Finds MTU black holes: paths that carry small heartbeats and drop large packets.
+
+Each gateway listens on every path and asks the peer for probes of many sizes, counted as an MTU is. So each measures
+one direction and reports the result. A peer that does not know the request is not judged.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import struct
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, joined
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC, UnreadableReply
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
+from .peer_api import MAX_MTU, MtuReadings, SendMtuProbes, SentProbes
+
+#: IEEE 802 local experimental EtherType 2. Heartbeats have the first, so their socket hears no probe.
+ETHERTYPE = 0x88B6
+#: Common MTUs of switches, tunnels and PPPoE, bytes. The last passes wherever a heartbeat does.
+PROBE_SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
+#: The probe that fills the MTU is sent this often: a lost packet is no black hole.
+FULL_SIZE_COPIES = 4
+#: Packets that a listener reads at most: a guest may flood it.
+MAX_PACKETS_READ = 256
+_SIOCGIFMTU = 0x8921
+_IFREQ = struct.Struct("16si20x")
+#: Level, then the kernel's options MTU_DISCOVER and MTU.
+_IPV4 = (socket.IPPROTO_IP, 10, 14)
+_IPV6 = (socket.IPPROTO_IPV6, 23, 24)
+_DONT_FRAGMENT = 2
+JOB = "path MTU"
+INTERVAL_S = 30.0
+#: Probes may arrive this long after the answer that says that they were sent, s.
+ARRIVAL_TIMEOUT_S = 0.2
+#: A black hole counts only if this many rounds in a row measure the same size. Random loss varies.
+CONFIRMING_ROUNDS = 3
+_TOKEN_BYTES = 16
+_CABLES = frozenset({"sync", "backup"})
+
+
+@dataclass(frozen=True)
+class UdpProbe:
+    """Probes to the heartbeat's UDP port, which firewalls let through.
+
+    They come from another source port than heartbeats, so the heartbeat's connected socket hears none.
+    """
+
+    port: str
+    local: str
+    remote: str
+    udp_port: int
+
+    @property
+    def headers(self) -> int:
+        return 48 if ":" in self.local else 28
+
+    def send(self, token: bytes) -> int:
+        """Send the probes, and return the MTU. A router that has reported a smaller one lowers it."""
+        level, discover, mtu_option = _IPV6 if ":" in self.local else _IPV4
+        with self._bind_socket(0) as sender:
+            sender.setsockopt(level, discover, _DONT_FRAGMENT)
+            sender.connect((self.remote, self.udp_port))
+            return _send_probes(sender, sender.getpeername(), token, sender.getsockopt(level, mtu_option), self.headers)
+
+    @contextmanager
+    def listener(self) -> Iterator[socket.socket]:
+        with self._bind_socket(self.udp_port) as listener:
+            yield listener
+
+    @contextmanager
+    def _bind_socket(self, udp_port: int) -> Iterator[socket.socket]:
+        with socket.socket(socket.AF_INET6 if ":" in self.local else socket.AF_INET, socket.SOCK_DGRAM) as bound:
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(udp_port))
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.port.encode() + b"\0")
+            bound.bind((self.local, udp_port))
+            yield bound
+
+
+@dataclass(frozen=True)
+class EthernetProbe:
+    """Probes to the other gateway's MAC, on a port that needs no address."""
+
+    port: str
+    mac: str
+    headers = 0
+
+    def send(self, token: bytes) -> int:
+        """Send the probes, and return the MTU."""
+        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as sender:
+            _, mtu = _IFREQ.unpack(fcntl.ioctl(sender, _SIOCGIFMTU, _IFREQ.pack(self.port.encode(), 0)))
+            to = (self.port, ETHERTYPE, 0, 0, bytes.fromhex(self.mac.replace(":", "")))
+            return _send_probes(sender, to, token, mtu, self.headers)
+
+    @contextmanager
+    def listener(self) -> Iterator[socket.socket]:
+        with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
+            listener.bind((self.port, ETHERTYPE))
+            yield listener
+
+
+Probe = UdpProbe | EthernetProbe
+
+
+def receive_largest_probe(listener: socket.socket, token: bytes, mtu: int, headers: int, deadline: float) -> int:
+    """Return the size of the largest probe that has arrived; 0 if none has.
+
+    :param mtu: the sender's; it ends the wait.
+    :param deadline: by :func:`time.monotonic`. Probes that have arrived by then are read even after it.
+    """
+    largest_size = 0
+    beginning = bytearray(len(token))
+    with suppress(OSError):
+        for _ in range(MAX_PACKETS_READ):
+            listener.settimeout(max(0.0, deadline - time.monotonic()))
+            size = listener.recv_into(beginning, 0, socket.MSG_TRUNC) + headers
+            if beginning == token:
+                largest_size = max(largest_size, size)
+            if largest_size >= mtu:
+                return mtu
+    return largest_size
+
+
+def _send_probes(sender: socket.socket, to: tuple[object, ...], token: bytes, mtu: int, headers: int) -> int:
+    mtu = min(mtu, MAX_MTU)
+    # The largest go first: a queue that runs full must not look like a black hole.
+    for size in [mtu] * FULL_SIZE_COPIES + [size for size in PROBE_SIZES if size < mtu]:
+        with suppress(OSError):  # it does not arrive, and that is the finding
+            sender.sendto(token.ljust(size - headers, b"\0"), socket.MSG_DONTWAIT, to)
+    return mtu
+
+
+class MtuReading(NamedTuple):
+    """One direction of a path: the sender's MTU and the largest probe that arrived, bytes."""
+
+    sent: int
+    arrived: int
+
+    @property
+    def black_hole(self) -> bool:
+        return self.arrived < self.sent
+
+
+class PathMtu(Manager):
+    """Measures each path, reports black holes, and steers bulk traffic around them.
+
+    A reading is valid until the next: the peer's absence does not repair a switch.
+
+    :param wake: runs a job now.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        wake: Callable[[str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._heartbeat = heartbeat
+        self._config = config
+        self._rpc = rpc
+        self._wake = wake
+        self._measure_lock = threading.Lock()  # two listeners would take each other's probes
+        self._lock = threading.Lock()  # guards the fields below; never held while the other gateway is asked
+        self._peer_name = ""
+        self._probes: dict[str, Probe] = {}
+        self._live_paths: set[str] = set()
+        self._inbound: dict[str, MtuReading] = {}
+        self._outbound: dict[str, MtuReading] = {}
+
+    @property
+    def measured(self) -> bool:
+        """Whether there is a reading: an absent gateway, or one of an older version, gives none."""
+        return bool(self._inbound)
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (INTERVAL_S, self.measure)}
+
+    def alarms(self) -> list[Alarm]:
+        """Return an alarm for each path that drops large packets."""
+        with self._lock:
+            return [
+                Alarm(
+                    f"mtu_{name}",
+                    "warning",
+                    Sentence("Large packets are lost over %(name)s. %(losses)s", losses=joined(losses), name=name),
+                    Sentence(
+                        "Give interface %(port)s the same MTU on both gateways, and allow that size on "
+                        "every switch between them. Or lower the MTU on both gateways to the size that "
+                        "arrives.",
+                        port=probe.port,
+                    ),
+                )
+                for name, probe in self._probes.items()
+                if (losses := list(self._describe_losses(name)))
+            ]
+
+    def findings(self) -> list[Finding]:
+        """Measure now, and return the alarms as warnings of a preflight."""
+        with suppress(ClusterError):
+            self.measure()
+        return [Finding("mtu_black_hole", text, remedy, blocking=False) for _, _, text, remedy in self.alarms()]
+
+    def _describe_losses(self, name: str) -> Iterator[str]:
+        own = self._config.node_name
+        peer = self._peer_name
+        for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
+            if (reading := readings.get(name)) and reading.black_hole:
+                yield (
+                    Sentence(
+                        "From %(sender)s to %(receiver)s, packets of %(arrived)s bytes arrive, but packets of "
+                        "%(sent)s bytes do not.",
+                        sender=sender,
+                        receiver=receiver,
+                        arrived=reading.arrived,
+                        sent=reading.sent,
+                    )
+                )
+
+    # -- measuring --------------------------------------------------------------------------------------------
+
+    def measure(self) -> str:
+        """Measure what arrives here; a periodic job. Returns its result in words."""
+        with self._measure_lock:
+            if not (probes := self._refresh_paths()):
+                return "no heartbeats from another gateway"
+            try:
+                measured = self._measure_round(probes)
+                for _ in range(CONFIRMING_ROUNDS - 1):
+                    suspects = [
+                        name
+                        for name, reading in measured.items()
+                        if reading.black_hole and reading != self._inbound.get(name)
+                    ]
+                    repeated = self._measure_round({name: probes[name] for name in suspects}) if suspects else {}
+                    measured = {
+                        name: reading
+                        for name, reading in measured.items()
+                        if name not in suspects or repeated.get(name) == reading
+                    }
+                if self._store_readings(self._inbound, measured):
+                    self._measure_round({})  # only reports the readings
+            except (PeerUnavailable, UnreadableReply) as error:
+                return f"not measured: {error.message}"
+            except RequestRefused as error:  # an older version: nothing would ever end an alarm
+                self._keep_only({})
+                return f"not measured: {error.message}"
+        return ", ".join(f"{name}: {reading.arrived}" for name, reading in measured.items()) or "no probe has arrived"
+
+    def _measure_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
+        """Request one round of probes. A path on which none arrives is skipped: its heartbeats raise the alarm."""
+        # a token for each path: a port hears the frames of its VLANs, too
+        tokens = {}
+        listeners = {}
+        with ExitStack() as stack:
+            for name, probe in probes.items():
+                with suppress(OSError):
+                    listeners[name] = stack.enter_context(probe.listener())
+                    tokens[name] = os.urandom(_TOKEN_BYTES)
+            reply = self._rpc.send(SendMtuProbes(tokens=tokens, found={**self._inbound}))
+            sent = {name: mtu for name, mtu in reply["sent"].items() if name in tokens}
+            self._store_readings(self._outbound, _to_readings(reply["found"]))
+            deadline = time.monotonic() + ARRIVAL_TIMEOUT_S
+            return {
+                name: MtuReading(mtu, arrived)
+                for name, mtu in sent.items()
+                if (
+                    arrived := receive_largest_probe(listeners[name], tokens[name], mtu, probes[name].headers, deadline)
+                )
+            }
+
+    @handles(SendMtuProbes)
+    def send_mtu_probes(self, request: SendMtuProbes) -> SentProbes:
+        sent = {}
+        for name, probe in self._refresh_paths().items():
+            if name in request.tokens:
+                with suppress(OSError):
+                    sent[name] = probe.send(request.tokens[name][:_TOKEN_BYTES])
+        if self._store_readings(self._outbound, _to_readings(request.found)):
+            self._wake(JOB)  # most faults, and their repairs, concern both directions
+        return {"sent": sent, "found": {**self._inbound}}
+
+    def _refresh_paths(self) -> dict[str, Probe]:
+        """Refresh the paths from the heartbeat, and return how to probe those that are not down."""
+        snapshot = self._heartbeat.snapshot()
+        udp_port = self._config.heartbeat_port
+        paths = snapshot["paths"]
+        probes: dict[str, Probe] = {
+            path["name"]: UdpProbe(path["port"], path["local"], path["remote"], udp_port)
+            for path in paths
+            if path["remote"]
+        }
+        linked = {probe.port for probe in probes.values()}  # one cable, one alarm
+        if unaddressed := [path for path in paths if path["port"] not in linked]:
+            macs = self._heartbeat.peer_macs()
+            probes |= {
+                path["name"]: EthernetProbe(path["port"], mac)
+                for path in unaddressed
+                if (mac := macs.get(path["port"]))
+            }
+        self._peer_name = snapshot["peer"]["name"] if snapshot["peer"] else ""
+        self._live_paths = {path["name"] for path in paths if path["state"] != "down"}
+        self._keep_only(probes)
+        return {name: probe for name, probe in probes.items() if name in self._live_paths}
+
+    # -- the readings -----------------------------------------------------------------------------------------
+
+    def _keep_only(self, probes: dict[str, Probe]) -> None:
+        """Forget the readings of paths that are gone or have other ends."""
+        with self._lock:
+            for name, probe in self._probes.items():
+                if probes.get(name) != probe:
+                    self._inbound.pop(name, None)
+                    self._outbound.pop(name, None)
+                    self._cluster.avoided -= {name}
+            self._probes = probes
+
+    def _store_readings(self, readings: dict[str, MtuReading], measured: dict[str, MtuReading]) -> bool:
+        """Store readings of one direction; return whether any has changed."""
+        with self._lock:
+            changed = {
+                name: reading
+                for name, reading in measured.items()
+                if name in self._probes and reading != readings.get(name)
+            }
+            readings.update(changed)
+            holes = frozenset(name for name in self._probes if any(self._describe_losses(name)))
+            # A black hole is still better than a cable that is cut.
+            self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
+            return bool(changed)
+
+
+def _to_readings(report: MtuReadings) -> dict[str, MtuReading]:
+    return {name: MtuReading(*sizes) for name, sizes in report.items()}

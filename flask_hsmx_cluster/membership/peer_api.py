@@ -1,0 +1,43 @@
+"""The requests about the membership and the paths' MTU that one agent sends to the other with the cluster key."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from ..core.rpc.request import PeerRequest
+from ..core.values import between
+
+#: The largest IP packet, bytes.
+MAX_MTU = 65535
+
+_Size = Annotated[int, between(1, MAX_MTU)]
+#: The sender's MTU and the largest probe that arrived, by path.
+MtuReadings = dict[str, tuple[_Size, _Size]]
+
+
+class JoinConfirmation(TypedDict):
+    member: bool
+
+
+class ConfirmJoin(PeerRequest[JoinConfirmation], name="joined", timeout_s=4.0, from_strangers=True):
+    """Ask whether the revision of a join is in force, after the reply to its commit was lost."""
+
+    digest: str
+
+
+class AnnounceLeave(PeerRequest[None], name="left"):
+    """Tell the other gateway that this one has left, so that it continues alone."""
+
+
+class SentProbes(TypedDict):
+    """``sent`` is the MTU of each probed path, and ``found`` what the replying gateway has measured."""
+
+    sent: dict[str, _Size]
+    found: MtuReadings
+
+
+class SendMtuProbes(PeerRequest[SentProbes], name="probe_mtu", timeout_s=4.0):
+    """Ask for probes that begin with a token, by path. ``found`` is what the asking gateway has measured."""
+
+    tokens: dict[str, bytes]
+    found: MtuReadings

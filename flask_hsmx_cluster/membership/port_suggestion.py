@@ -1,0 +1,63 @@
+"""Suggests a network port for a new cluster: the one through which the page was reached."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from ipaddress import ip_interface
+
+from flask import request
+
+from ..core.health.ports import PortJson
+from ..core.i18n.translate import gettext as _
+from ..core.values import Interface
+from ..core.web.reached_address import parse_address, reached_addresses
+
+
+@dataclass(frozen=True)
+class Proposal:
+    """A proposed port, and why."""
+
+    port: str
+    why: str
+
+
+def proposed_port(ports: Sequence[PortJson]) -> Proposal | None:
+    """Return the port through which the present request came, or None if that is unknown.
+
+    The Host header is tried first, then the socket's local address, then the network that
+    the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
+    """
+    own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
+    for address in reached_addresses():
+        for name, interface in own_addresses:
+            if interface is not None and interface.ip == address:
+                return Proposal(
+                    name,
+                    _(
+                        "Proposed because you reached this page at %(address)s, which is on %(port)s.",
+                        address=address,
+                        port=name,
+                    ),
+                )
+    browser = parse_address(request.remote_addr or "")
+    if browser is None or browser.is_loopback:
+        return None
+    for name, interface in own_addresses:
+        if interface is not None and browser in interface.network:
+            return Proposal(
+                name,
+                _(
+                    "Proposed because your computer, %(address)s, is in the network of %(port)s.",
+                    address=browser,
+                    port=name,
+                ),
+            )
+    return None
+
+
+def _parse_interface(text: str) -> Interface | None:
+    try:
+        return ip_interface(text)
+    except ValueError:
+        return None

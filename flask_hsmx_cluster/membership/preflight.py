@@ -1,0 +1,95 @@
+"""Runs this gateway's local checks in order."""
+
+from __future__ import annotations
+
+from ..arbiter.manager import ArbiterManager
+from ..core.agent_config import AgentConfig
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.node.cluster import Cluster
+from ..core.rpc.dispatch import handles
+from ..core.settings.model import Settings, from_dict
+from ..core.settings.revisions import RevisionState
+from ..files.preflight import check_files
+from ..firewall.manager import FirewallManager
+from ..interfaces.other_managers import check_managers, managers_of
+from ..network.manager import NetworksManager
+from ..replication.manager import ReplicationManager
+from ..settings import address_conflicts, checks, rules
+from ..settings.api import PreflightReport, RunPreflight
+from ..settings.preflight import Report
+from ..settings.sync import complete_settings
+from .path_mtu import PathMtu
+
+
+class LocalPreflight:
+    """The checks that an operator can ask for, and that precede the creation of a cluster."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        firewall: FirewallManager,
+        path_mtu: PathMtu,
+        replication: ReplicationManager | None,
+        arbiter: ArbiterManager | None,
+        networks: NetworksManager,
+    ) -> None:
+        self._cluster = cluster
+        self._heartbeat = heartbeat
+        self._config = config
+        self._firewall = firewall
+        self._path_mtu = path_mtu
+        self._replication = replication
+        self._arbiter = arbiter
+        self._networks = networks
+
+    @handles(RunPreflight)
+    def run_preflight(self, request: RunPreflight) -> PreflightReport:
+        settings = self._cluster.settings()
+        if request.settings is not None:
+            settings = from_dict(
+                complete_settings(request.settings, settings, self._cluster.node_id, self._config.node_name)
+            )
+        return self.run(settings, self._cluster.revision_state()).as_dict()
+
+    def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:
+        """Check settings on this gateway. Without settings, run only the checks that need none."""
+        config = self._config
+        report = Report()
+        node_id = self._cluster.node_id
+        ports = self._heartbeat.ports()
+        report.add("disk", list(checks.check_disk(config.state_dir)))
+        report.add("files", list(check_files(config)))
+        if self._arbiter is not None:
+            report.add("arbiter", list(self._arbiter.preflight()))
+        if settings is None:
+            return report
+        report.add("settings", rules.check(settings, {node_id: ports}) + rules.missing(settings))
+        if report.blocking:
+            return report  # probing is pointless with invalid settings
+        report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
+        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        if (findings := self._networks.preflight(settings)) is not None:
+            report.add("virtual_mac", findings)
+        if revision_state is None:
+            own = [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
+            report.add("heartbeat_port", list(checks.check_heartbeat_port(own, config.heartbeat_port)))
+            if self._replication is not None:
+                report.add("database", self._replication.preflight(settings))
+        report.add(
+            "virtual_ip",
+            list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)),
+        )
+        self._firewall.preflight(report)
+        if revision_state is not None and self._cluster.has_peer(revision_state):
+            black_holes = self._path_mtu.findings()
+            if black_holes or self._path_mtu.measured:
+                report.add("path_mtu", black_holes)
+                report.checked["path_mtu"] = not black_holes
+        return report
+
+    def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
+        """Return the MACs that answer for an address, except the peer's."""
+        peer_mac = self._heartbeat.peer_macs().get(port)
+        return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac != peer_mac]

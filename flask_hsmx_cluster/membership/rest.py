@@ -1,0 +1,28 @@
+"""Says when leaving the cluster disconnects the caller of the REST API."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from ..core.health.status import Status
+from ..core.node.api import GetStatus
+from ..core.web import rest
+from ..core.web.handover import moves_with_role
+from ..core.web.page import send
+from ..renewal import api as renewal_api
+from .api import LeaveCluster
+
+
+@rest.may_disconnect(LeaveCluster)
+def leaving_disconnects(request: LeaveCluster, addresses: Collection[str]) -> bool:
+    status = send(GetStatus())
+    peer = status["peer"]
+    will_leave = request.force or peer is None or (may_hand_over(status) and not peer["maintenance"])
+    return moves_with_role(status, addresses) and will_leave
+
+
+def may_hand_over(status: Status) -> bool:
+    """Return whether the other gateway is heard, and no renewal forbids a failover."""
+    if status["peer"] is None or status["peer"]["role"] == "unknown":
+        return False
+    return not any(finding["blocking"] for finding in renewal_api.STATUS.of(status)["checks"])

@@ -1,0 +1,221 @@
+"""The pages that change membership: create, join, leave, and replace the other gateway."""
+
+from __future__ import annotations
+
+from flask import Blueprint, make_response, redirect, request, url_for
+
+from ..core.i18n.formats import strip_prefix_length
+from ..core.i18n.sentence import joined
+from ..core.i18n.translate import gettext as _
+from ..core.node.api import GetStatus
+from ..core.settings import model as settings
+from ..core.web import forms, handover
+from ..core.web import page as web_page
+from ..core.web.access import needs
+from ..core.web.form_fields import Ports
+from ..core.web.page import PageResponse, http_status, page, require_valid_form, send, show_message
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
+from ..settings import fields, rules
+from ..settings.api import GetSettings
+from ..settings.forms import SettingsForm
+from ..settings.web import preflight
+from . import text
+from .api import (
+    CreateCluster,
+    CreatePairingCode,
+    JoinCluster,
+    JoinPreview,
+    LeaveCluster,
+    PairingCode,
+    PreviewJoin,
+    ReplacePeer,
+    ReplaceResult,
+)
+from .forms import JoinForm
+from .port_suggestion import proposed_port
+from .text import describe_departure
+
+
+def register(blueprint: Blueprint) -> None:
+    """Add the routes to a blueprint."""
+    for path, view, method in (
+        ("/create", create_page, "GET"),
+        ("/create", create, "POST"),
+        ("/join", join_page, "GET"),
+        ("/join", join, "POST"),
+        ("/pairing-code", pairing_code, "POST"),
+        ("/leave", leave_page, "GET"),
+        ("/leave", leave, "POST"),
+        ("/replace", replace_page, "GET"),
+        ("/replace", replace, "POST"),
+    ):
+        blueprint.add_url_rule(path, view.__name__, view, methods=[method])
+
+
+@needs("administer")
+def create_page() -> PageResponse:
+    """Ask for the settings of a new cluster."""
+    if _is_formed():
+        return redirect(url_for(".index"))
+    ports = web_page.ports()
+    proposal = proposed_port(ports)
+    data = {"vip0": {"port": proposal.port}} if proposal else {}
+    return _create_page(SettingsForm(formdata=None, data=data), ports)
+
+
+@needs("administer")
+def create() -> PageResponse:
+    """Create a cluster, and show the code for the other gateway."""
+    current = send(GetSettings())
+    if current["formed"]:
+        return redirect(url_for(".index"))
+    ports = web_page.ports()
+    form = SettingsForm()
+    form.offer(ports, own_id=current["node_id"])
+    if not form.validate_on_submit():
+        return _create_page(form, ports, 422)
+    new_settings = form.to_settings("", [{"node_id": current["node_id"], "name": send(GetStatus())["node"]["name"]}])
+    try:
+        if form.attach(rules.check(settings.from_dict(new_settings), {current["node_id"]: ports})):
+            return _create_page(form, ports, 422)
+        if request.form.get("action") == "check":
+            return _create_page(form, ports, checklist=preflight(form, new_settings))
+        pairing = send(CreateCluster(settings=new_settings))
+    except ChecksFailed as error:
+        form.attach(error.findings)
+        return _create_page(form, ports, 422)
+    except AgentUnavailable:
+        raise
+    except ClusterError as error:
+        form.attach([Finding(error.code, error.message, error.remedy)])
+        return _create_page(form, ports, http_status(error))
+    return _pairing_page(pairing)
+
+
+def _create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+    if not form.own_id:
+        form.offer(ports, own_id=send(GetSettings())["node_id"])
+    return page("create", form=form, ports=ports, proposal=proposed_port(ports), **extra), code
+
+
+@needs("administer")
+def pairing_code() -> PageResponse:
+    """Show a new code for the other gateway."""
+    require_valid_form(forms.ActionForm())
+    return _pairing_page(send(CreatePairingCode()))
+
+
+def _pairing_page(pairing: PairingCode | ReplaceResult) -> PageResponse:
+    """Show a pairing code. It is in this response only: in no cookie, address or log."""
+    response = make_response(
+        page("pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_own_address())
+    )
+    response.headers["Cache-Control"] = "no-store"
+    return response
+
+
+def _own_address() -> str:
+    """Return this gateway's address on the sync link, to which the peer will connect."""
+    current = send(GetSettings())
+    for link in current["settings"]["links"] if current["settings"] else ():
+        if link["kind"] == "sync" and current["node_id"] in link["ends"]:
+            return strip_prefix_length(link["ends"][current["node_id"]]["address"])
+    return ""
+
+
+@needs("administer")
+def join_page() -> PageResponse:
+    """Ask for the other gateway's address and code."""
+    if _is_formed():
+        return redirect(url_for(".index"))
+    return _join_page(JoinForm(formdata=None), web_page.ports())
+
+
+@needs("administer")
+def join() -> PageResponse:
+    """Join the other gateway's cluster. The form's button first shows which data that replaces, if any is shared."""
+    ports = web_page.ports()
+    form = JoinForm()
+    form.offer(ports)
+    if not form.validate_on_submit():
+        return _join_page(form, ports, 422)
+    if request.form.get("action") == "check":
+        return _join_page(form, ports, checklist=preflight(form, None))
+    arguments = {"address": fields.peer(form.address.data), "code": form.code.data, "ends": form.ends()}
+    try:
+        if request.form.get("action") == "preview" and text.compare_inventories(
+            preview := send(PreviewJoin(**arguments))
+        ):
+            return _confirmation_page(form, preview)
+        result = send(JoinCluster(**arguments))
+    except AgentUnavailable:
+        raise
+    except ChecksFailed as error:
+        form.attach(error.findings)
+        return _join_page(form, ports, 422)
+    except ClusterError as error:
+        field = "code" if isinstance(error, PairingFailed) else ""
+        form.attach([Finding(error.code, error.message, error.remedy, field)])
+        return _join_page(form, ports, http_status(error))
+    show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
+    for finding in result["findings"]:
+        show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
+    return redirect(url_for(".index"), 303)
+
+
+def _confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
+    """Show both gateways' data. The page holds the pairing code, so it is not cached."""
+    ends = (field for kind in form.ends() for field in form[kind].form)
+    response = make_response(
+        page(
+            "join_confirm",
+            form=form,
+            entered=[form.address, form.code, *ends],
+            preview=preview,
+            consequence=text.describe_join_consequence(preview),
+            amounts=text.compare_inventories(preview),
+        )
+    )
+    response.headers["Cache-Control"] = "no-store"
+    return response
+
+
+def _join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+    form.offer(ports)
+    return page("join", form=form, ports=ports, **extra), code
+
+
+@needs("administer")
+def leave_page() -> PageResponse:
+    """Say what leaving will do."""
+    return page("leave", status=send(GetStatus()))
+
+
+@needs("administer")
+def leave() -> PageResponse:
+    """Leave the cluster."""
+    form = forms.LeaveForm()
+    require_valid_form(form)
+    before = send(GetStatus())
+    return handover.perform(
+        lambda: describe_departure(before, send(LeaveCluster(force=form.force.data))["peer_informed"]), of_gateway=True
+    )
+
+
+@needs("administer")
+def replace_page() -> PageResponse:
+    """Say what replacing the other gateway will do."""
+    return page("replace", form=forms.ReplaceForm(formdata=None), status=send(GetStatus()))
+
+
+@needs("administer")
+def replace() -> PageResponse:
+    """Forget the other gateway, and show a code for the one that takes its place."""
+    form = forms.ReplaceForm()
+    if not form.validate_on_submit():
+        return page("replace", form=form, status=send(GetStatus())), 422
+    return _pairing_page(send(ReplacePeer()))
+
+
+def _is_formed() -> bool:
+    return send(GetSettings())["formed"]

@@ -1,0 +1,369 @@
+"""Imports IP aliases from a pasted list, a file or a spreadsheet: all of them, or none."""
+
+from __future__ import annotations
+
+import codecs
+import re
+import unicodedata
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import ngettext
+from ..core.node.api import ListPorts
+from ..core.settings import model
+from ..core.settings.json_form import (
+    AliasJson,
+    SettingsJson,
+)
+from ..core.settings.networks import MAX_ALIASES
+from ..errors import ChecksFailed, Finding, RequestRefused
+from ..settings import parsing, rules
+from ..settings.api import GetSettings, SaveSettings
+from ..settings.client import Send, if_formed
+from . import edit
+from .alias_table import ROW_LINES, SEPARATORS, Header, cells, find_header, is_prefix, may_end_a_range
+from .api import MAX_LIST, ImportResult, ListedAlias
+
+#: Longest line, characters.
+MAX_LINE = 2000
+MAX_LINES = 10_000
+#: Longest file, bytes: no character takes more than four.
+MAX_FILE = 4 * MAX_LIST
+#: Mistakes reported for one list.
+MAX_REPORTED = 10
+#: Comments, rules, empty rows, the fence of a code block, and Excel's separator hint.
+_IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
+#: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
+_REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (?P<leads>to|->))\W*$", re.IGNORECASE)
+#: A note that begins like this may be a port that this gateway lacks.
+_LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|dmz|br|bond|sync|back)[0-9][\w.]*", re.I)
+#: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
+_LIKE_A_PIECE = re.compile(
+    r"(([-–—~+&.:>→]+|to|and|bis|thru|through|until|à|tot|t/m) ?\.?([0-9]{1,3}|[0-9a-f]{1,2}|[0-9][0-9a-f]{2,3}(?<!\d))"
+    r"|255\. ?255\S*"
+    r"|[0-9]{1,3}(\.[0-9]{1,3}){2}|[0-9a-f:]+/[0-9]{2,3}|ff[0-9a-f]{6}|255([, ][0-9]{1,3}){3})(?![^ ,;/])",
+    re.I,
+)
+#: A number at the beginning of a note, or set apart at its end, may be a prefix length.
+_LIKE_A_LENGTH = re.compile(
+    r"^(?:(?:subnet|pr.fi[xj]e?|m.s[kq]\w*|len|length|bits)[ :=]+|[(\[∕⁄])?([0-9]{1,3})(?:\.0|-?bits?)?(?:$|[ ,;)\]])"
+    r"|\D(?:,| /) ([0-9]{1,3}) ?(?:$|,)",
+    re.I,
+)
+
+
+@dataclass
+class AliasList:
+    """A parsed list.
+
+    :param rows: the aliases as entries of the settings; ``lines``: their line numbers.
+    :param left_out: messages about ignored titles and columns.
+    """
+
+    rows: list[AliasJson] = field(default_factory=list)
+    lines: list[int] = field(default_factory=list)
+    left_out: list[str] = field(default_factory=list)
+
+    def preview(self) -> list[ListedAlias]:
+        """Return the aliases with their line numbers."""
+        return [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)]
+
+    def by_line(self, findings: Iterable[Finding], before: SettingsJson) -> list[Finding]:
+        """Return findings of the rules or the agent, each with the line that it is about.
+
+        :param before: the settings to which the list is added.
+        """
+        lines = {f"aliases.{at}": line for at, line in enumerate(self.lines, len(before.get("aliases", [])))}
+        return [
+            replace(finding, text=_("Line %(n)s: %(why)s", n=line, why=finding.text))
+            if (line := lines.get(finding.field.rpartition(".")[0]))
+            else finding
+            for finding in findings
+        ]
+
+
+def decoded(data: bytes) -> str:
+    """Return the text of a file in UTF-8, or in UTF-16 as Windows writes it.
+
+    :raises ClusterError: it is too long, or in a code page, which could only be guessed.
+    """
+    if len(data) > MAX_FILE:
+        raise _too_long_error()
+    try:
+        if b"\0" in data[:2]:  # UTF-16 without its mark
+            return data.decode("utf-16-le" if data[0] else "utf-16-be")
+        return data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8")
+    except UnicodeDecodeError as error:
+        raise RequestRefused(
+            _("Line %(n)s of the file cannot be read as text in UTF-8.", n=data.count(b"\n", 0, error.start) + 1),
+            _("Save it as UTF-8; in a spreadsheet, as “CSV UTF-8”."),
+        ) from None
+
+
+def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
+    """Read a list: on each line an address or a range and a note, or a table with a header.
+
+    :param port: the default port.
+    :param ports: the names of this gateway's ports.
+    :raises ChecksFailed: names the lines that are wrong.
+    """
+    lines = _split_lines(text)
+    port = parsing.port(port, ports)
+    headers = _find_headers(lines)
+    alias_list = AliasList()
+    header = None
+    titles_end = min(headers, default=None)
+    if titles_end is None:
+        titles_end = _find_first_row(lines)
+    errors: list[Finding] = []
+    next_row = count = 0
+    for at, line in enumerate(lines):
+        if at < next_row or (at not in headers and _is_ignored(line, header)):
+            continue
+        if at in headers:
+            header = headers[at]
+            alias_list.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
+            continue
+        try:
+            if at < titles_end and _is_title(line):
+                title = _read_title(line, headers.get(titles_end), port, ports)
+                alias_list.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
+                continue
+            if header and header.separator:
+                row, taken = cells(lines[at : at + ROW_LINES], header.separator)
+                next_row = at + taken
+                parsed, note = header.read(row, ports)
+            else:
+                parsed, note = _parse_line(
+                    _reorder_columns(line, ports), "" if header and "port" in header.kinds else port, ports
+                )
+            count += int(parsed.last) - int(parsed.first) + 1
+            if count > MAX_ALIASES:
+                raise ChecksFailed(
+                    [
+                        Finding(
+                            "count",
+                            _("Line %(n)s: At most %(most)s entries are allowed.", n=at + 1, most=MAX_ALIASES),
+                            _("Remove the extra entries."),
+                            "lines",
+                        )
+                    ],
+                )
+            rows = edit.aliases(parsed, parsed.port or port, note, ports)
+        except ValueError as error:
+            errors.append(_line_finding(at, line, str(error)))
+            continue
+        alias_list.rows += rows
+        alias_list.lines += [at + 1] * len(rows)
+    if errors or not alias_list.rows:
+        raise _refusal_error(errors)
+    if len(alias_list.left_out) > MAX_REPORTED:
+        alias_list.left_out[MAX_REPORTED:] = [
+            _("Further items ignored: %(n)s.", n=len(alias_list.left_out) - MAX_REPORTED)
+        ]
+    return alias_list
+
+
+def _split_lines(text: str) -> list[str]:
+    if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
+        raise _too_long_error()
+    for at, line in enumerate(lines):
+        if len(line) > MAX_LINE:
+            raise _refusal_error([_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))])
+    return lines
+
+
+def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
+    """Return the headers by line index. Above the first address only the last one counts: the others are titles."""
+    headers: dict[int, Header] = {}
+    begun = False
+    for at, line in enumerate(lines):
+        if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, "#;IP;Note" numbers its rows
+            continue
+        if parsing.address_in(line):
+            begun = begun or not _is_title(line)
+        elif header := find_header(line):
+            if not begun:
+                headers = {at: header}
+            elif len(set(header.kinds) - {""}) > 1:  # else a row that lacks its address, with the note "Alias 3"
+                headers[at] = header
+    return headers
+
+
+def _is_title(line: str) -> bool:
+    """Return whether a line above the header is a title. It may name a network: "Aliases in 10.0.0.0/24"."""
+    return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
+
+
+def _find_first_row(lines: Sequence[str]) -> int:
+    """Return where the rows of a list without a header begin. A mistyped address or a host name is no title."""
+    rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
+    return next(rows, 0)
+
+
+def _read_title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
+    """Return a title, shortened.
+
+    :raises ValueError: it names an interface or a prefix length that the rows would not get.
+    """
+    title = parsing.tidy(line).strip(',;" ')
+    kinds = header.kinds if header else []
+    names = {parsing.port(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
+    other_port = "port" not in kinds and any(name in ports for name in names - {port})
+    if other_port or ("prefix" not in kinds and re.search(r"(?<![\w:])/ ?[0-9]{1,3}\b", title)):
+        raise ValueError(_("A title sets no interface or prefix length. Write them in each row, and remove the title."))
+    return title[:40]
+
+
+def _is_ignored(line: str, header: Header | None) -> bool:
+    line = parsing.tidy(line)
+    if header and header.separator and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
+        return False  # a room number such as "#12" in the first column is not a comment
+    return bool(_IGNORED.fullmatch(line))
+
+
+def _reorder_columns(line: str, ports: Collection[str]) -> str:
+    """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
+    plain = parsing.tidy(line)
+    if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
+        raise ValueError(
+            _(
+                "The number after the comma is ambiguous. Write a prefix length after a slash, and each "
+                "address on its own line."
+            )
+        )
+    separator = next((char for char in line.strip() if char in SEPARATORS), ",")
+    try:
+        (address, *rest), _taken = cells([line.strip()], separator)
+        parsed = parsing.parse_address(address)
+    except ValueError:  # the separator is a part of the note
+        return plain
+    note: list[str] = []
+    port = ""
+    for cell in filter(None, rest):
+        if note and note[0].startswith("#"):
+            note.append(cell)
+        elif is_prefix(cell):
+            address += f" {cell}"
+        elif not (port or parsed.port) and parsing.port(cell, ports) in ports:
+            port = f"@{parsing.port(cell, ports)}"
+        elif port and parsing.port(cell, ports) in ports:
+            raise ValueError(
+                _("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=port[1:], other=cell)
+            )
+        else:
+            note.append(cell)
+    return f"{address}{port} {', '.join(note)}".strip()
+
+
+def _parse_line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
+    """Return the address of a plain line, and its note."""
+    listed = line.removeprefix(f"{edit.kind('aliases')} ")
+    if listed != line:  # as `network list` prints it
+        parsed, rest = parsing.take(listed)
+        name, _blank, note = rest.partition(" ")
+        return replace(parsed, port=parsing.port_of(parsed, name, ports)), note
+    if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.address_in(line):
+        raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;interface."))
+    parsed, rest = parsing.take(line)
+    name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
+    name = parsing.port(name.rstrip(",;"), ports)
+    if not parsed.port and name in ports and (port in ("", name) or not after):
+        parsed = replace(parsed, port=name)
+        rest = after
+    if doubt := _describe_ambiguity(parsed, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
+        raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
+    return parsed, rest.removeprefix("# ")
+
+
+def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
+    """Return why a note is ambiguous, or an empty string."""
+    if match := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
+        return _("Write %(what)s right after the address, and only once.", what=match[0][:40])
+    if second := _find_second_address(parsed, note):
+        return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
+    if match := _LIKE_A_PIECE.match(note):
+        return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=match[0][:40])
+    match = _LIKE_A_LENGTH.search(note)
+    if match and parsed.prefix is None and (length := int(match[1] or match[2])) <= parsed.first.max_prefixlen:
+        return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
+    tokens = [] if parsed.port else re.findall(r"\w[\w.-]*", note)
+    for name in (parsing.port(word, ports) for word in tokens[:2] + tokens[-1:] + re.findall(r"@ ([\w.-]+)", note)):
+        if name != (parsed.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
+            return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
+    return ""
+
+
+def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
+    """Return an address in a note that may be meant as an alias, or an empty string."""
+    while second := parsing.address_in(note):
+        before, _second, note = note.partition(second)
+        refers = _REFERS.search(before)
+        if not refers or (refers["leads"] and may_end_a_range(parsed, second)):
+            return second
+    return ""
+
+
+def _line_finding(at: int, line: str, why: str) -> Finding:
+    return Finding(
+        "malformed",
+        _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
+        _("Correct the line, or begin it with #."),
+        "lines",
+    )
+
+
+def _refusal_error(errors: Sequence[Finding]) -> ChecksFailed:
+    reported = list(errors[:MAX_REPORTED])
+    if len(errors) > MAX_REPORTED:
+        more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(errors) - MAX_REPORTED)
+        reported.append(Finding("malformed", more, _("Correct the first errors, then try again."), "lines"))
+    return ChecksFailed(
+        reported
+        or [Finding("malformed", _("There is no address in the list."), _("Write one address on each line."), "lines")]
+    )
+
+
+def _too_long_error() -> ChecksFailed:
+    text = _("The list is too long: more than %(n)s characters or %(lines)s lines.", n=MAX_LIST, lines=MAX_LINES)
+    return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
+
+
+def add(
+    send: Send,
+    lines: str = "",
+    port: str = "",
+    dry_run: bool = False,
+    confirm_within_s: int | None = None,
+) -> ImportResult:
+    """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.
+
+    :param confirm_within_s: save on trial.
+    :raises ClusterError: nothing was added.
+    """
+    current = if_formed(send(GetSettings()))
+    if current is None:
+        raise RequestRefused(_("This gateway is not in a cluster."), _("Create or join a cluster first."))
+    ports = send(ListPorts())["ports"]
+    alias_list = read(lines, port, {own["name"] for own in ports})
+    wanted = edit.add_aliases(current["settings"], alias_list.rows)
+    request = SaveSettings(settings=wanted, base_revision=current["revision"])
+    if confirm_within_s is not None:  # an older agent refuses the argument
+        request = SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=confirm_within_s)
+    try:
+        findings = rules.check(model.from_dict(wanted), {current["node_id"]: ports})
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
+        saved = None if dry_run else send(request)
+    except ChecksFailed as error:
+        raise ChecksFailed(alias_list.by_line(error.findings, current["settings"])) from None
+    warnings = alias_list.by_line(
+        (finding for finding in findings if finding.field.startswith("aliases")), current["settings"]
+    )
+    result: ImportResult = {
+        "aliases": alias_list.preview(),
+        "left_out": alias_list.left_out,
+        "findings": [finding.as_dict() for finding in warnings],
+    }
+    return result if saved is None else {**result, **saved}

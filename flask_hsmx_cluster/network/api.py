@@ -1,0 +1,72 @@
+"""The requests about guest networks, IP aliases and routes."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, NotRequired
+
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import PeerRequest, WebRequest
+from ..core.rpc.schema import Description
+from ..core.settings.json_form import AliasJson, SettingsArgument
+from ..core.values import max_length
+from ..errors import Finding, FindingJson
+from ..settings.api import ConfirmTime, SaveDetails
+
+#: Longest list of aliases, characters.
+MAX_LIST = 256 * 1024
+
+
+class ListedAlias(AliasJson):
+    line: int
+
+
+class ImportResult(SaveDetails):
+    """``left_out`` names the ignored titles and columns. A dry run has neither ``revision`` nor ``delivered``."""
+
+    aliases: list[ListedAlias]
+    left_out: list[str]
+    findings: list[FindingJson]
+    revision: NotRequired[int]
+    delivered: NotRequired[bool]
+
+
+class ImportAliases(WebRequest[ImportResult], name="aliases", changes=True, rest="POST aliases"):
+    """Add a list of IP aliases, or preview it."""
+
+    lines: Annotated[str, Description(f"A list of IP aliases, or CSV; {MAX_LIST} characters at most.")]
+    port: Annotated[str, Description("The interface of the lines that name none.")] | None = None
+    dry_run: bool = False
+    confirm_within_s: ConfirmTime | None = None
+
+
+@dataclass(frozen=True)
+class VirtualMacFindings:
+    findings: Annotated[tuple[Finding, ...], max_length(16)]
+
+
+class CheckVirtualMac(PeerRequest[VirtualMacFindings], name="check_virtual_mac", timeout_s=6.0):
+    """Ask what a virtual MAC, or its removal, would break on the other gateway."""
+
+    settings: SettingsArgument
+
+
+NETWORKS_TOPIC = Topic(
+    "networks",
+    Sentence("Open IP aliases and networks"),
+    view="networks",
+    alarms=(
+        "missing",
+        "routes",
+        "routing",
+        "advertise",
+        "other_router",
+        "enslaved",
+        "unreachable",
+        "uplink",
+        "sysctl",
+        "proxy_arp",
+        "virtual_mac",
+    ),
+)

@@ -1,0 +1,300 @@
+"""Lists, adds, changes and removes networks, IP aliases and routes, for the page and the command line.
+
+The functions are pure and work on settings in dict form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
+
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.settings import networks as config
+from ..core.settings.addressing import PORT_NAME
+from ..core.settings.json_form import (
+    AliasJson,
+    NetworkJson,
+    RouteJson,
+    SettingsJson,
+)
+from ..errors import ChecksFailed, Finding, RequestRefused
+from ..settings import fields, parsing
+
+_Row = TypeVar("_Row")
+_LIMITS = {
+    "networks": config.MAX_NETWORKS,
+    "aliases": config.MAX_ALIASES,
+    "routes": config.MAX_ROUTES,
+}
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A network, an alias or a route as it is shown.
+
+    :param key: its list in the settings (``networks``, ``aliases``, ``routes``).
+    :param name: identifies it: the address without prefix length, or a route's destination.
+    :param words: its name or note, or a route's router.
+    :param advertise: a network's kind of router advertisements (:data:`.config.ADVERTISE`).
+    """
+
+    key: str
+    name: str
+    address: str
+    port: str
+    words: str
+    advertise: str = ""
+    dns: str = ""
+
+    @property
+    def remark(self) -> str:
+        """The text printed after the port."""
+        return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
+
+
+def kind(key: str) -> str:
+    """Return the word with which the command line begins an entry."""
+    return {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}[key]
+
+
+def entries(settings: SettingsJson, text: str = "") -> list[Entry]:
+    """Return the entries that contain a text, in the order of the settings."""
+    all_entries = [
+        *(
+            Entry(
+                "networks",
+                _host(row["address"]),
+                row["address"],
+                row["port"],
+                row.get("name", ""),
+                row.get("advertise", ""),
+                row.get("dns") or "",
+            )
+            for row in settings.get("networks", [])
+        ),
+        *alias_entries(settings.get("aliases", [])),
+        *(
+            Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
+            for row in settings.get("routes", [])
+        ),
+    ]
+    needle = parsing.tidy(text).lower()
+    return (
+        [entry for entry in all_entries if needle in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
+        if needle
+        else all_entries
+    )
+
+
+def alias_entries(rows: Sequence[AliasJson]) -> list[Entry]:
+    return [Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", "")) for row in rows]
+
+
+def network(
+    address: str, port: str, name: str = "", advertise: str = "", dns: str = "", ports: Collection[str] = ()
+) -> NetworkJson:
+    """Parse a network.
+
+    :param ports: the names of this gateway's ports.
+    :raises ValueError: with a message for the user.
+    """
+    parsed = parsing.single(address)
+    row: NetworkJson = {
+        "address": str(fields.with_prefix(parsed)),
+        "port": _resolve_port(parsed, port, ports),
+        "name": _parse_label(name),
+    }
+    return _with_advertisement(row, advertise, dns)
+
+
+def with_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
+    """Return settings in which a network has other router advertisements.
+
+    :param name: the gateway's address in it.
+    :raises ValueError: with a message for the user.
+    """
+    wanted = str(parsing.single(name).first)
+    rows = settings.get("networks", [])
+    if wanted not in {_host(row["address"]) for row in rows}:
+        raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
+    networks = [_with_advertisement(row, advertise, dns) if _host(row["address"]) == wanted else row for row in rows]
+    return {**settings, "networks": networks}
+
+
+def aliases(parsed: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[AliasJson]:
+    """Return an alias for each address that was written; without a prefix length each is a single address.
+
+    :raises ValueError: with a message for the user.
+    """
+    hosts = fields.hosts(parsed)
+    port = _resolve_port(parsed, port, ports)
+    note = _parse_label(note)
+    return [{"address": str(host), "port": port, "note": note} for host in hosts]
+
+
+def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> RouteJson:
+    """Parse a route.
+
+    :raises ValueError: with a message for the user.
+    """
+    return {
+        "destination": str(fields.network(destination)),
+        "via": str(fields.reference(via.partition("@")[0])),
+        "port": parsing.port_of(parsing.single(via), port, ports) or None,
+    }
+
+
+def named(settings: SettingsJson, key: str, name: str) -> Entry:
+    """Return the network or alias with an address, without prefix length.
+
+    :param key: ``networks`` or ``aliases``.
+    :raises RequestRefused: it does not exist.
+    """
+    match = next((entry for entry in entries(settings) if entry.key == key and entry.name == name), None)
+    if match is None:
+        raise _missing_entry_error(name)
+    return match
+
+
+def replace_network(settings: SettingsJson, name: str, row: NetworkJson) -> SettingsJson:
+    """Return the settings with a network replaced, or raise :class:`RequestRefused`."""
+    named(settings, "networks", name)
+    return {**settings, "networks": [row if _host(old["address"]) == name else old for old in settings["networks"]]}
+
+
+def replace_alias(settings: SettingsJson, name: str, row: AliasJson) -> SettingsJson:
+    """Return the settings with an alias replaced, or raise :class:`RequestRefused`."""
+    named(settings, "aliases", name)
+    return {**settings, "aliases": [row if _host(old["address"]) == name else old for old in settings["aliases"]]}
+
+
+def add_networks(settings: SettingsJson, rows: Sequence[NetworkJson]) -> SettingsJson:
+    return {**settings, "networks": _within_limit("networks", [*settings.get("networks", []), *rows])}
+
+
+def add_aliases(settings: SettingsJson, rows: Sequence[AliasJson]) -> SettingsJson:
+    return {**settings, "aliases": _within_limit("aliases", [*settings.get("aliases", []), *rows])}
+
+
+def add_routes(settings: SettingsJson, rows: Sequence[RouteJson]) -> SettingsJson:
+    return {**settings, "routes": _within_limit("routes", [*settings.get("routes", []), *rows])}
+
+
+def _within_limit(key: str, rows: list[_Row]) -> list[_Row]:
+    """Return the rows of a list, or raise :class:`ChecksFailed` if they are too many."""
+    if len(rows) > _LIMITS[key]:
+        text = _("At most %(n)s entries are allowed.", n=_LIMITS[key])
+        raise ChecksFailed([Finding("count", text, _("Remove the extra entries."), key)])
+    return rows
+
+
+def removed(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
+    """Return settings without some entries.
+
+    :param names: addresses, ranges, or lines of ``network list``, whole or as a shell splits them.
+    :raises RequestRefused: one of them is not there.
+    """
+    by_host: dict[str, list[Entry]] = {}
+    for entry in entries(settings):
+        by_host.setdefault(_host(entry.address), []).append(entry)
+    text = parsing.tidy(" ".join(names))
+    if not text:
+        raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
+    removals: set[tuple[str, str]] = set()
+    count = 0
+    max_count = sum(_LIMITS.values())
+    while text:
+        try:
+            matches, text = _take_entries(text, by_host)
+        except ValueError as error:
+            raise _missing_entry_error(text.partition(" ")[0], str(error)) from None
+        if (count := count + len(matches)) > max_count:
+            raise RequestRefused(_("More than %(n)s entries were specified.", n=max_count), _("Name each entry once."))
+        removals |= {(entry.key, entry.address) for entry in matches}
+    rest = settings.copy()
+    if "networks" in rest:
+        rest["networks"] = [row for row in rest["networks"] if ("networks", row["address"]) not in removals]
+    if "aliases" in rest:
+        rest["aliases"] = [row for row in rest["aliases"] if ("aliases", row["address"]) not in removals]
+    if "routes" in rest:
+        rest["routes"] = [row for row in rest["routes"] if ("routes", row["destination"]) not in removals]
+    return rest
+
+
+def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
+    """Return the entries that a text names first, and the rest of it."""
+    key = next((key for key in config.KEYS if text.startswith(f"{kind(key)} ")), "")
+    text = _strip_prefix(kind(key), text) if key else text
+    parsed, rest = parsing.take(text)
+    matches = []
+    for address in parsed.addresses():
+        name = str(address.ip if parsed.prefix is None else address)
+        candidates = [
+            entry
+            for entry in by_host.get(str(address.ip), [])
+            if name in (entry.name, entry.address)
+            and key in ("", entry.key)
+            and parsed.port.lower() in ("", entry.port.lower())
+        ]
+        if not candidates:
+            raise _missing_entry_error(f"{name}@{parsed.port}" if parsed.port else name)
+        # A route to one host and an alias can be printed alike; only the route has no shorter name.
+        matches.append(next((entry for entry in candidates if entry.name == name), candidates[0]))
+    last = matches[-1]
+    after_port = _strip_prefix(last.port, rest)
+    # Without the port before it, an address is the next one to remove, even if the note reads the same.
+    return matches, _strip_prefix(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
+
+
+def _strip_prefix(prefix: str, text: str) -> str:
+    start = f"{parsing.tidy(prefix)} "
+    return text[len(start) :].strip() if f"{text} ".lower().startswith(start.lower()) else text
+
+
+def _missing_entry_error(name: str, why: str = "") -> RequestRefused:
+    return RequestRefused(
+        Sentence(
+            "%(value)s %(why)s", value=_("There is no network, alias or route %(name)s.", name=name[:60]), why=why
+        ).strip(),
+        _("Check the current list."),
+    )
+
+
+def _with_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
+    if advertise not in config.ADVERTISE:
+        raise ValueError(_("Choose one of the listed options."))
+    changed = row.copy()
+    changed.pop("advertise", None)
+    changed.pop("dns", None)
+    if advertise:
+        changed["advertise"] = advertise
+    if dns.strip():
+        changed["dns"] = str(fields.reference(dns))
+    return changed
+
+
+def _host(address: str) -> str:
+    return address.partition("/")[0]
+
+
+def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection[str]) -> str:
+    if not (name := parsing.port_of(parsed, default, ports)):
+        raise ValueError(_("Choose an interface."))
+    if not PORT_NAME.fullmatch(name):
+        raise ValueError(
+            _("“%(port)s” is not a valid interface name for %(address)s.", address=parsed.first, port=name[:40])
+        )
+    return name
+
+
+def _parse_label(text: str) -> str:
+    text = parsing.tidy(text)
+    if len(text) > config.MAX_LABEL_LENGTH:
+        raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_LABEL_LENGTH))
+    if unprintable := next((char for char in text if not char.isprintable()), ""):
+        raise ValueError(
+            _("Remove the character U+%(code)04X from the name or note: it cannot be printed.", code=ord(unprintable))
+        )
+    return text

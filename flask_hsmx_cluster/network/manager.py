@@ -1,0 +1,277 @@
+"""Keeps the kernel fit to serve the shared addresses, in either role: sysctls, proxy ARP and virtual MACs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.linux.ports import exists
+from ..core.linux.virtual_mac import device_name
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.settings.model import Settings, from_dict, to_dict
+from ..core.store.store import NodeStore
+from ..errors import ClusterError, Finding
+from ..firewall.managed_table import ManagedTable
+from ..firewall.named_ports import find_broken_references, read_references
+from . import proxy_guard, steering
+from .api import CheckVirtualMac, VirtualMacFindings
+from .proxy_guard import ProxyGuard
+from .shared_ports import SharedPort, shared_ports
+from .steering import Steering, plan_steering, unmatched_finding
+from .sysctls import MachineSysctls, PortSysctls
+
+JOB = "shared addresses"
+#: Interval of the checks, s.
+CHECK_INTERVAL_S = 5.0
+#: While the machine proxies, a change of the role is noticed within this time, s.
+ROLE_INTERVAL_S = 1.0
+#: With a virtual MAC, the firmware's rules and services are read this often, s.
+FIRMWARE_INTERVAL_S = 15.0
+#: Services and hooks may add rules and sockets this long after a takeover. They are read every second meanwhile, s.
+SETTLE_DELAY_S = 10.0
+#: The same repair is recorded at most this often, s.
+SAME_EVENT_INTERVAL_S = 600.0
+#: A job may run this much early, because the scheduler aligns it with the others, s.
+_SCHEDULER_SLACK_S = 0.5
+
+
+class NetworksManager(Manager):
+    """Repairs what other programs have changed, and raises an alarm for what it cannot repair.
+
+    :param wake: runs a job now.
+    """
+
+    URGENT_JOBS = (JOB,)
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        wake: Callable[[str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
+        self._rpc = rpc
+        self._wake = wake
+        self.registry = AlarmRegistry(self._store.record)
+        self._settings: Settings | None = None
+        self._sysctls: list[PortSysctls] = []
+        self._machine_sysctls = MachineSysctls((), ())
+        self._proxy_guard = ProxyGuard()
+        self._steering_table = ManagedTable("netdev", steering.TABLE)
+        self._steering: list[Steering] = []
+        self._active = False
+        self._checked_at: float | None = None
+        self._firmware_read_at = float("-inf")
+        self._settled_at = float("-inf")
+        self._recorded_at: dict[tuple[str, ...], float] = {}
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (self._period_s, self.check)}
+
+    def notice_role(self) -> None:
+        """Check at once if anything depends on the role. Otherwise a check would only slow the takeover down."""
+        if self._proxy_guard.needed or self._has_virtual_mac():
+            self._wake(JOB)
+
+    def _has_virtual_mac(self) -> bool:
+        return any(part.port.virtual_mac for part in self._sysctls)
+
+    def _period_s(self) -> float:
+        return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
+
+    def _is_settling(self) -> bool:
+        """Return whether a takeover is so recent that a virtual MAC may still come to need steering."""
+        return boot_time_s() < self._settled_at and self._has_virtual_mac()
+
+    def proofs(self) -> Iterator[Proof]:
+        settings = self._applied_settings()
+        if settings is not self._settings:
+            self._wake(JOB)
+        if settings is None or self._cluster.role() != "passive":
+            return
+        yield from self._routing_proofs()
+        subject = Sentence("Shared addresses")
+        if self._settings is not None and self._checked_at is not None:
+            alarms = self.registry.raised()
+            text = alarms[0].text if alarms else Sentence("The kernel's settings allow this gateway to serve them.")
+            yield Proof("shared_addresses", subject, not alarms, text, self._checked_at)
+        elif any(exists(vip.port) for vip in settings.virtual_ips):  # a missing port has its own proof
+            yield Proof("shared_addresses", subject)
+
+    def _routing_proofs(self) -> Iterator[Proof]:
+        """Yield a failed proof while the heartbeat loop sees a routing fault that guests would meet."""
+        faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
+        if faults:
+            yield Proof("routing", Sentence("Routing"), False, faults[0], boot_time_s())
+
+    def check(self) -> str:
+        """Read everything back, repair it, and update the alarms."""
+        now = boot_time_s()
+        settings = self._applied_settings()
+        active = settings is not None and self._cluster.role() == "active"
+        if active and not self._active:
+            self._settled_at = now + SETTLE_DELAY_S
+            self._firmware_read_at = now  # the next run reads it: this one must not compete with the takeover
+        is_due = active != self._active or self._is_settling() or _is_due(self._checked_at, CHECK_INTERVAL_S)
+        if settings is not self._settings:
+            self._configure(settings)
+        elif self._proxy_guard.needed and not is_due:
+            return "the role is unchanged"
+        self._active = active
+        alarms = [*self._restore_sysctls(), *self._guard_proxies(), *self._steer_virtual_macs()]
+        self.registry.update(alarms, now)
+        self._checked_at = now
+        self._settings = settings
+        return f"{len(self._sysctls)} interfaces, {len(alarms)} faults"
+
+    def _applied_settings(self) -> Settings | None:
+        settings = self._cluster.settings()
+        return settings if settings and not self._cluster.replaced else None
+
+    def _configure(self, settings: Settings | None) -> None:
+        ports = shared_ports(settings) if settings else []
+        ends = (link.ends.get(self._cluster.node_id) for link in (settings.links if settings else ()))
+        links = {end.port for end in ends if end}
+        self._sysctls = [PortSysctls(port) for port in ports]
+        self._machine_sysctls = MachineSysctls(ports, links)
+        self._proxy_guard.configure(ports, links)
+        self._firmware_read_at = float("-inf")
+
+    # -- repairs ----------------------------------------------------------------------------------------------
+
+    def _restore_sysctls(self) -> list[Alarm]:
+        parts: dict[str, PortSysctls | MachineSysctls] = {part.port.name: part for part in self._sysctls}
+        if parts:
+            parts["all"] = self._machine_sysctls
+        alarms = []
+        changes: list[str] = []
+        for name, part in parts.items():
+            try:
+                changes.extend(part.restore())
+            except ClusterError as error:
+                alarms.append(Alarm(f"sysctl_{name}", "warning", error.message, error.remedy))
+        if changes:
+            text = Sentence("Kernel settings that shared addresses need had been changed, and were restored.")
+            self._record_repair("sysctl_restored", text, changes)
+        return alarms
+
+    def _guard_proxies(self) -> Iterator[Alarm]:
+        try:
+            if self._proxy_guard.apply(self._active):
+                self._record_restored_rules(proxy_guard.TABLE)
+        except ClusterError as error:
+            yield Alarm(
+                "proxy_arp",
+                "critical",
+                Sentence(
+                    "Proxy ARP or proxy NDP may answer for shared addresses while this gateway is passive: %(why)s",
+                    why=error.message,
+                ),
+                Sentence("Install nftables, or switch proxy ARP and proxy NDP off on this gateway."),
+            )
+
+    def _steer_virtual_macs(self) -> Iterator[Alarm]:
+        if _is_due(self._firmware_read_at, ROLE_INTERVAL_S if self._is_settling() else FIRMWARE_INTERVAL_S):
+            self._steering = self._plan_steering(part.port for part in self._sysctls)
+            self._firmware_read_at = boot_time_s()
+        plans = self._steering
+        try:
+            elements = steering.local_macs(plans) if self._active else ""
+            if self._steering_table.apply(steering.steering_table(plans), elements):
+                self._record_restored_rules(steering.TABLE)
+        except ClusterError:  # the kernel is too old for it
+            plans = [replace(plan, broken=plan.affected) for plan in plans]
+        for plan in plans:
+            if plan.broken:
+                finding = self._steering_finding(plan)
+                yield Alarm(f"virtual_mac_{plan.port.name}", "warning", finding.text, finding.remedy)
+
+    def _plan_steering(self, ports: Iterable[SharedPort]) -> list[Steering]:
+        virtual = [port for port in ports if port.virtual_mac]
+        if not virtual:
+            return []
+        references = read_references()
+        present = {port["name"]: port for port in self._heartbeat.ports()}
+        return [plan_steering(port, present[port.name], references) for port in virtual if port.name in present]
+
+    def _steering_finding(self, plan: Steering) -> Finding:
+        name = plan.port.name
+        return unmatched_finding(self._config.node_name, name, device_name(name), plan.broken)
+
+    def _record_restored_rules(self, table: str) -> None:
+        self._record_repair("firewall_restored", Sentence("The agent's own firewall rules were restored."), [table])
+
+    def _record_repair(self, kind: str, text: str, evidence: list[str]) -> None:
+        now = boot_time_s()
+        self._recorded_at = {key: at for key, at in self._recorded_at.items() if now - at < SAME_EVENT_INTERVAL_S}
+        if tuple(evidence) not in self._recorded_at:
+            self._recorded_at[tuple(evidence)] = now
+            self._store.record(kind, "warning", text, evidence)
+
+    # -- before saving ----------------------------------------------------------------------------------------
+
+    def preflight(self, settings: Settings) -> list[Finding] | None:
+        """Return what a virtual MAC, or its removal, would break on either gateway; None if there is no such MAC."""
+        present = self._applied_settings()
+        if not any(vip.virtual_mac for vip in (*settings.virtual_ips, *(present.virtual_ips if present else ()))):
+            return None
+        findings = self._virtual_mac_findings(settings)
+        if present and present.peer_of(self._cluster.node_id):
+            # A peer that is away or older raises its alarm later, or has the same firmware.
+            with suppress(ClusterError):
+                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_addresses_only(settings))))
+                findings += [replace(finding, blocking=False) for finding in reply.findings]
+        return findings
+
+    @handles(CheckVirtualMac)
+    def check_virtual_mac(self, request: CheckVirtualMac) -> VirtualMacFindings:
+        return VirtualMacFindings(tuple(self._virtual_mac_findings(from_dict(request.settings))))
+
+    def _virtual_mac_findings(self, settings: Settings) -> list[Finding]:
+        plans = self._plan_steering(shared_ports(settings))
+        findings = [self._steering_finding(plan) for plan in plans if plan.broken]
+        removed = _virtual_ports(self._applied_settings()) - _virtual_ports(settings)
+        for name in sorted(removed):
+            device = device_name(name)
+            if places := sorted(
+                {reference.place for reference in find_broken_references(read_references(), device, name)}
+            ):
+                findings.append(unmatched_finding(self._config.node_name, device, name, places))
+        return findings
+
+
+def _addresses_only(settings: Settings) -> Settings:
+    """Return the settings without passwords and other parts that do not concern shared addresses."""
+    return Settings(
+        settings.cluster_id,
+        settings.nodes,
+        settings.virtual_ips,
+        settings.links,
+        networks=settings.networks,
+        aliases=settings.aliases,
+    )
+
+
+def _virtual_ports(settings: Settings | None) -> set[str]:
+    return {vip.port for vip in settings.virtual_ips if vip.virtual_mac} if settings else set()
+
+
+def _is_due(last: float | None, interval_s: float) -> bool:
+    return last is None or boot_time_s() - last >= interval_s - _SCHEDULER_SLACK_S

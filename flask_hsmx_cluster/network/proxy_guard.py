@@ -1,0 +1,130 @@
+"""Keeps proxy ARP and proxy NDP from answering for shared addresses, and from answering on the passive gateway.
+
+An ARP request that must not be proxied gets a mark, and a routing rule ends its lookup after the table of local
+addresses. So a gateway always answers for the addresses that it has, and a takeover changes nothing here. Proxying for
+other addresses needs a permit that expires, like the lease of an address.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.linux.nftables import ToolFailed
+from ..core.linux.ports import has_proxy_entries, read_sysctl
+from ..firewall.managed_table import ManagedTable, name_set
+from ..firewall.named_ports import PROXY_MARK
+from .shared_ports import SharedPort
+
+TABLE = "hsmx_proxy"
+#: The active gateway's permit to proxy expires after this time, s.
+PERMIT_TIMEOUT_S = 10
+_FAMILIES = ("arp", "ip6")
+_PERMITS = "set permitted { type ifname; flags timeout; }"
+#: The target of a neighbour advertisement. A proxy's advertisement lacks the override flag, yet names a MAC.
+_TARGET = "@th,64,128"
+_PROXIED = "@th,32,8 & 0x20 == 0 ip6 length > 24"
+
+
+class ProxyGuard:
+    """Sets its tables and routing rules only while this machine proxies."""
+
+    def __init__(self) -> None:
+        self._tables = {family: ManagedTable(family, TABLE) for family in _FAMILIES}
+        self._bodies: dict[str, str] = {}
+        self._ports: Sequence[SharedPort] = ()
+        self._shared_devices: list[str] = []
+        self._devices: list[str] = []
+        self._ruled: set[str] | None = None  # None: an earlier agent may have left rules
+        self.needed = False
+
+    def configure(self, ports: Sequence[SharedPort], links: Collection[str]) -> None:
+        """Take new settings.
+
+        :param links: the ports of the links between the gateways, which may be in the guests' network too.
+        """
+        self._ports = ports
+        self._shared_devices = [device for port in ports for device in port.devices]
+        self._devices = sorted({*self._shared_devices, *links}) if ports else []
+        self._bodies = {}
+
+    def apply(self, active: bool) -> bool:
+        """Set or remove the guard, and renew the permit. Return whether somebody had removed a part of the guard.
+
+        :raises ToolFailed: the guard cannot be set.
+        """
+        self.needed = bool(self._devices) and _proxies(self._devices)
+        if not self.needed:
+            self._remove()
+            return False
+        self._bodies = self._bodies or {"arp": self._arp_table(), "ip6": self._ndp_table()}
+        restored = [table.apply(self._bodies[family]) for family, table in self._tables.items()]
+        self._set_permits(active)
+        return self._set_rules(set(self._devices)) or any(restored)
+
+    def _remove(self) -> None:
+        for table in self._tables.values():
+            table.apply("")
+        if self._ruled != set():
+            with suppress(ToolFailed):  # a rule has no effect without the tables
+                self._set_rules(set())
+            self._ruled = set()
+
+    def _addresses(self, version: int) -> list[int]:
+        return [int(address.ip) for port in self._ports for address in port.addresses if address.version == version]
+
+    def _arp_table(self) -> str:
+        mark = f"meta mark set {PROXY_MARK:#x}"
+        rules = [f"iifname {name_set(self._shared_devices)} iifname != @permitted {mark}"]
+        if shared := self._addresses(4):
+            rules.append(f"arp daddr ip {_number_set(shared)} {mark}")
+        return _chain("input", [f"arp operation request {rule}" for rule in rules])
+
+    def _ndp_table(self) -> str:
+        rules = [f"oifname {name_set(self._shared_devices)} oifname != @permitted {_PROXIED} drop"]
+        if shared := self._addresses(6):
+            # The owner of an address advertises it from that address.
+            rules.append(f"{_TARGET} {_number_set(shared)} @nh,64,128 != {_number_set(shared)} drop")
+        return _chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
+
+    def _set_permits(self, active: bool) -> None:
+        commands = [f"flush set {family} {TABLE} permitted" for family in _FAMILIES]
+        if active:
+            permits = ", ".join(f'"{device}" timeout {PERMIT_TIMEOUT_S}s' for device in self._shared_devices)
+            commands += [f"add element {family} {TABLE} permitted {{ {permits} }}" for family in _FAMILIES]
+        nftables.run("nft", "-f", "-", stdin="\n".join(commands))
+
+    def _set_rules(self, devices: set[str]) -> bool:
+        """Keep one routing rule for each device: a rule for all would also catch the reverse-path check."""
+        try:
+            rules = json.loads(nftables.run("ip", "-json", "rule", "show") or "[]", strict=False)
+        except ValueError:
+            raise ToolFailed(Sentence("The routing rules printed by `ip` cannot be parsed.")) from None
+        present = {rule.get("iif", "") for rule in rules if rule.get("fwmark") == f"{PROXY_MARK:#x}"}
+        priority = 1 + max((rule["priority"] for rule in rules if rule.get("table") == "local"), default=0)
+        for device in present - devices:
+            nftables.run("ip", "rule", "del", "fwmark", str(PROXY_MARK), "iif", device)
+        for device in devices - present:
+            nftables.run(
+                "ip", "rule", "add", "priority", str(priority), "fwmark", str(PROXY_MARK), "iif", device, "blackhole"
+            )
+        restored = devices == self._ruled and not devices <= present
+        self._ruled = devices
+        return restored
+
+
+def _proxies(devices: Sequence[str]) -> bool:
+    """Return whether the kernel may answer for addresses that it does not have. Proxy NDP always needs an entry."""
+    paths = (f"ipv4/conf/{name}/{key}" for name in ("all", *devices) for key in ("proxy_arp", "proxy_arp_pvlan"))
+    return any(read_sysctl(path) not in ("0", None) for path in paths) or has_proxy_entries()
+
+
+def _number_set(numbers: Sequence[int]) -> str:
+    return "{ " + ", ".join(f"{number:#x}" for number in sorted(set(numbers))) + " }"
+
+
+def _chain(hook: str, rules: Sequence[str]) -> str:
+    return "\n".join((_PERMITS, f"chain {hook} {{", f"type filter hook {hook} priority 300;", *rules, "}"))

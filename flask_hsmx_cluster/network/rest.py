@@ -1,0 +1,13 @@
+"""Imports IP aliases through the REST API."""
+
+from __future__ import annotations
+
+from ..core.web import rest
+from ..core.web.page import send
+from . import alias_import
+from .api import ImportAliases, ImportResult
+
+
+@rest.serves(ImportAliases)
+def import_aliases(request: ImportAliases) -> ImportResult:
+    return alias_import.add(send, request.lines, request.port or "", request.dry_run, request.confirm_within_s)

@@ -1,0 +1,129 @@
+"""Hides a virtual MAC's device from a firmware that knows only the port, and names what cannot be hidden.
+
+Packets for the virtual MAC are steered to the port before the device gets them. A firmware that has rules for the
+device alone is left as it is. Packets to networks without an own address still leave through the device.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_interface
+
+from ..core.health.ports import PortJson
+from ..core.i18n.sentence import Sentence
+from ..core.linux.nftables import checked_port
+from ..core.linux.ports import read_sysctl
+from ..core.linux.virtual_mac import device_name
+from ..errors import Finding
+from ..firewall.named_ports import Need, PortReference, find_broken_references
+from .shared_ports import SharedPort
+
+TABLE = "hsmx_virtual_mac"
+#: A finding names at most this many rules and services.
+MAX_PLACES = 3
+
+
+@dataclass(frozen=True)
+class Steering:
+    """How one port's virtual MAC fits the firmware.
+
+    :param mac: the port's own MAC.
+    :param steers: incoming packets are steered to the port.
+    :param affected: the rules and services that miss the virtual MAC's traffic without steering.
+    :param broken: those that miss it nevertheless.
+    """
+
+    port: SharedPort
+    mac: str
+    steers: bool
+    affected: tuple[str, ...]
+    broken: tuple[str, ...]
+
+
+def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[PortReference]) -> Steering:
+    """Compare a virtual MAC with the firmware's rules and services.
+
+    :param kernel_port: the port as the verb ``ports`` shows it.
+    """
+    device = device_name(port.name)
+    own = {ip_interface(text).network for text in kernel_port["addresses"] if text not in kernel_port["leased"]}
+    addresses = [address for address in port.virtual_addresses if not address.is_link_local]
+    versions = {address.version for address in addresses}
+    routed_by_device = {
+        address.version for address in addresses if address.network not in own and address.network.num_addresses > 1
+    }
+    affected = [
+        reference
+        for reference in find_broken_references(references, port.name, device)
+        if (routed_by_device if reference.need is Need.OUTGOING else versions).intersection(reference.versions)
+    ]
+    curable = [
+        reference
+        for reference in affected
+        if reference.need is Need.INCOMING
+        or (reference.need is Need.BOTH and routed_by_device.isdisjoint(reference.versions))
+    ]
+    needs_device = any(
+        reference.need is not Need.OUTGOING for reference in find_broken_references(references, device, port.name)
+    )
+    if needs_device or (4 in routed_by_device and _filters_strictly(port.name)):
+        curable = []
+    return Steering(port, kernel_port["mac"], bool(curable), _places(affected), _places({*affected} - {*curable}))
+
+
+def _places(references: Iterable[PortReference]) -> tuple[str, ...]:
+    return tuple(sorted({reference.place for reference in references}))
+
+
+def _filters_strictly(port: str) -> bool:
+    """Return whether the port drops packets whose replies would leave through another device."""
+    return max(read_sysctl(f"ipv4/conf/{name}/rp_filter") or "0" for name in ("all", port)) == "1"
+
+
+def unmatched_finding(gateway: str, old: str, new: str, places: Sequence[str]) -> Finding:
+    """Return the warning about rules and services that name the device ``old``, while traffic uses ``new``."""
+    return Finding(
+        "virtual_mac",
+        Sentence(
+            "With this setting of the virtual MAC address, guests' traffic uses %(new)s. On %(name)s, these rules or "
+            "services name only %(old)s, so guests may be offline: %(places)s.",
+            new=new,
+            name=gateway,
+            old=old,
+            places=", ".join(f"`{place}`" for place in places[:MAX_PLACES]),
+        ),
+        Sentence("Let them name both %(old)s and %(new)s, or change the setting.", old=old, new=new),
+        blocking=False,
+    )
+
+
+def steering_table(plans: Sequence[Steering]) -> str:
+    """Return the body of the ``netdev`` table; empty if no port steers.
+
+    Like a switch, it learns from the frames whether this gateway has the virtual MAC. So a takeover steers from its
+    first announcement on, and the passive gateway ignores frames that a switch floods.
+    """
+    chains = [
+        f"""
+chain sent_{number} {{
+    type filter hook egress device "{checked_port(plan.port.name)}" priority 300;
+    ether saddr {plan.port.virtual_mac} add @local {{ ether saddr }}
+}}
+chain received_{number} {{
+    type filter hook ingress device "{plan.port.name}" priority 300;
+    ether saddr {plan.port.virtual_mac} delete @local {{ ether saddr }}
+    ether daddr != @local accept
+    ip6 daddr fe80::/10 accept
+    icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+    ether daddr {plan.port.virtual_mac} meta protocol {{ ip, ip6 }} ether daddr set {plan.mac} meta pkttype set host
+}}"""
+        for number, plan in enumerate(plans)
+        if plan.steers
+    ]
+    return "set local { type ether_addr; flags dynamic; size 64; }" + "".join(chains) if chains else ""
+
+
+def local_macs(plans: Sequence[Steering]) -> str:
+    """Return the commands that tell a new table of the active gateway that it has the virtual MACs."""
+    return "".join(f"add element netdev {TABLE} local {{ {plan.port.virtual_mac} }}\n" for plan in plans if plan.steers)

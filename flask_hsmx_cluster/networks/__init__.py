@@ -1,1 +1,0 @@
-"""Guest networks, IP aliases and routes, which live on the active gateway."""

@@ -1,1 +1,0 @@
-"""Pairing, joining, leaving, and requests between the two agents."""

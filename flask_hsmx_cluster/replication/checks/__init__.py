@@ -1,0 +1,1 @@
+"""Periodic checks of servers, streams and data."""

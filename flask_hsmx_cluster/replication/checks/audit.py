@@ -1,0 +1,277 @@
+"""Reads back all that the cluster needs of its PostgreSQL server, puts back what it can, and names the rest."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from psycopg import sql
+from psycopg.errors import LockNotAvailable
+
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.logs import Trouble
+from ...errors import ClusterError, Finding, blocking_first
+from ..api import AuditObservation
+from ..config import PeerDatabase, ReplicatorConfig
+from ..failover import write_fence
+from ..failover.continuity import Continuity
+from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.names import PEER_ROLE
+from ..prepare import access, drift, requirements, table_checks
+from ..prepare.host_login import HostLogin
+from ..prepare.prepare import Change, make_roles
+from ..scope.scope import MIRROR_TRIGGER, Scope, mirror_trigger_sql
+from ..storage import event_triggers, long_values
+
+log = logging.getLogger(__name__)
+#: Interval of the audit, s; and while it finds a problem. A reload of the configuration starts it at once.
+AUDIT_INTERVAL_S: Final = 15.0
+RETRY_INTERVAL_S: Final = 3.0
+#: Interval of the test logins, s.
+LOGIN_INTERVAL_S: Final = 25.0
+#: Delay of the alarm that a login fails, s. The other gateway's audit may mend it meanwhile.
+LOGIN_ALARM_AFTER_S: Final = 20.0
+_FAILED: Final = Sentence("PostgreSQL's settings cannot be checked")
+# Each of these changes when somebody touches what it covers, which spares the full comparison.
+_TRIGGERS_VERSION: Final = """SELECT md5(concat(
+    (SELECT array_agg(t.xmin::text || t.oid ORDER BY t.oid) FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid
+     WHERE pronamespace = 'hsmx_cluster'::regnamespace),
+    (SELECT array_agg(xmin::text || oid ORDER BY oid) FROM pg_event_trigger)))"""
+_PEER_LOGIN_VERSION: Final = """SELECT md5(concat(oid, rolpassword, rolvaliduntil, rolconnlimit,
+    has_database_privilege(oid, current_database(), 'CONNECT'))) FROM pg_authid WHERE rolname = %s"""
+_MIRRORS: Final = "SELECT count(*) FROM pg_trigger WHERE tgname = %s AND tgenabled = 'R' AND tgparentid = 0"
+_PEER_STREAMS: Final = "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE usename = %s AND state = 'streaming')"
+
+
+@dataclass(frozen=True)
+class _Result:
+    """The findings of an audit, and its boot time, s."""
+
+    findings: tuple[Finding, ...] = ()
+    observed_at: float | None = None
+
+    @property
+    def problem(self) -> str:
+        return next((finding.text for finding in self.findings if finding.blocking), "")
+
+
+class ServerAudit:
+    """A thread that audits the server while the gateway is in a cluster.
+
+    :param open_own: opens a session with the given name.
+    :param open_peer: logs in to the peer's database as a subscription does.
+    :param continuity: takes its census with each audit.
+    """
+
+    def __init__(
+        self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection], continuity: Continuity
+    ) -> None:
+        self._continuity = continuity
+        self._open_own = open_own
+        self._open_peer = open_peer
+        self._lock = threading.Lock()  # held during an audit, so that none runs while the set-up changes
+        self._wake = threading.Event()
+        self._setup: ReplicatorConfig | None = None
+        self._declared = Scope(())
+        self._connection: Connection | None = None
+        self._host_login = HostLogin("")
+        self._result = _Result()
+        self._reloaded_at = ""
+        self._triggers_version = ""
+        self._peer_login_version = ""
+        self._login_due_at = 0.0
+        self._login_failing_since: float | None = None
+        self._login_findings: list[Finding] = []
+        self._trouble = Trouble(log, "PostgreSQL's settings are checked again")
+
+    def suspend(self) -> None:
+        """Wait for a running audit, and start no other."""
+        with self._lock:
+            self._setup = None
+            if self._connection is not None:
+                self._connection.close()
+
+    def resume(self, connection: Connection, setup: ReplicatorConfig, declared: Scope) -> None:
+        """Audit a server that has just been set up."""
+        self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
+        self._declared = declared
+        self._host_login = HostLogin(setup.host_url)
+        self._setup = setup
+        self._wake.set()
+
+    def wake(self) -> None:
+        """Audit at once."""
+        self._wake.set()
+
+    def notice_reload(self, reloaded_at: str) -> None:
+        """Audit at once if the server has loaded its configuration again."""
+        if reloaded_at != self._reloaded_at:
+            self._reloaded_at = reloaded_at
+            self._host_login.inconclusive = False
+            self._wake.set()
+
+    def findings(self) -> list[Finding]:
+        return [*self._result.findings, *self._login_findings]
+
+    def observation(self) -> AuditObservation:
+        """Return the first problem that the last audit found, and its time."""
+        result = self._result
+        return {"problem": result.problem, "observed_at": result.observed_at}
+
+    def run(self) -> None:
+        """Audit until the process ends."""
+        while True:
+            failing = self._result.problem or self._login_failing_since is not None
+            self._wake.wait(RETRY_INTERVAL_S if failing else AUDIT_INTERVAL_S)
+            self._wake.clear()
+            try:
+                self.audit()
+                self.check_logins()
+            except Exception as error:
+                self._trouble.failed(f"The audit has failed: {error}", unexpected=not isinstance(error, ClusterError))
+            else:
+                self._trouble.over()
+
+    def audit(self) -> None:
+        """Audit the server once.
+
+        :raises DatabaseFailure: it does not answer.
+        """
+        with self._lock, failures(_FAILED):
+            if self._setup is None:
+                return
+            if self._connection is None or self._connection.closed:
+                self._connection = self._open_own("hsmx_cluster audit")
+            self._continuity.take_census(self._connection, self._setup)
+            findings = blocking_first(self._collect_findings(self._connection, self._setup))
+            self._result = _Result(tuple(findings), boot_time_s())
+
+    def _collect_findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
+        if obstacles := [*drift.check_config_files(connection), *drift.alter_system_refused(connection)]:
+            yield from obstacles
+        else:
+            yield from _repair(connection, lambda: drift.restore_settings(connection, setup.listen))
+            # Replication works for now with the settings that are left, or another alarm says that it does not.
+            yield from (replace(finding, blocking=False) for finding in requirements.check_settings(connection))
+        yield from _repair(connection, lambda: _restore_roles(connection))
+        yield from _repair(connection, lambda: self._restore_triggers(connection, setup.scope))
+        if errors := list(drift.check_hba_file(connection)):
+            yield from errors
+        elif peer := setup.peer:
+            yield from _repair(connection, lambda: self._restore_access(connection, peer))
+        yield from drift.check_certificate_files(connection)
+        yield from drift.check_write_settings(connection, self._host_login.role)
+        yield from self._host_login.findings()
+        yield from requirements.check_durability(connection)
+        yield from requirements.check_tested_version(connection)
+
+    def _restore_triggers(self, connection: Connection, scope: Scope) -> list[str]:
+        version = fetch_one(connection, _TRIGGERS_VERSION)
+        if version == self._triggers_version:
+            return []
+        restored = []
+        if event_triggers.restore(connection):
+            restored.append("the event triggers")
+        if write_fence.restore_commit_check(connection):
+            restored.append("the check at commit")
+        try:
+            # After a migration the periodic checks publish the tables again, and guard them too.
+            migrated = table_checks.present_scope(connection, self._declared) != scope
+            tables = [] if migrated else write_fence.unprotected_tables(connection, scope)
+            detoasting = [] if migrated else _detoast_changes(connection, scope)
+        except LockNotAvailable:  # a migration is running; the next audit looks again
+            return restored
+        if tables:
+            write_fence.arm(connection, scope)
+            restored.append(f"the write protection of {', '.join(tables)}")
+        for change in detoasting:
+            connection.execute(change)
+        if detoasting:
+            restored.append("the triggers for long values")
+        mirrored = sum(bool(table.mirrored) for table in scope.shared())
+        if not migrated and fetch_one(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
+            for statement in mirror_trigger_sql(scope):
+                connection.execute(statement.encode())
+            restored.append("the triggers of mirrored columns")
+        self._triggers_version = version
+        return restored
+
+    def _restore_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
+        restored = []
+        if access.restore_access(connection, access.parse_addresses([*peer.addresses, *peer.former])):
+            restored.append("the block in pg_hba.conf")
+        if peer.certificate:
+            access.pin_certificate(connection, peer.certificate)
+        if fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE) != self._peer_login_version:
+            unlimited = sql.SQL("ALTER ROLE {} CONNECTION LIMIT -1 VALID UNTIL 'infinity'")
+            connection.execute(unlimited.format(sql.Identifier(PEER_ROLE)))
+            access.set_password(connection, PEER_ROLE, peer.own_password)
+            access.grant_shared(connection)
+            self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
+            restored.append(f"the login of {PEER_ROLE}")
+        return restored
+
+    def check_logins(self) -> None:
+        """Try the logins that no open session proves, if that is due."""
+        now = boot_time_s()
+        if self._setup is None or now < self._login_due_at:
+            return
+        problem = self._try_logins()
+        if problem is None:
+            self._login_due_at = now + LOGIN_INTERVAL_S
+            self._login_failing_since = None
+            self._login_findings = []
+        elif self._login_failing_since is None:
+            self._login_failing_since = now
+        elif now - self._login_failing_since >= LOGIN_ALARM_AFTER_S:
+            self._login_findings = [problem]
+
+    def _try_logins(self) -> Finding | None:
+        try:
+            with failures(_FAILED), self._open_own("hsmx_cluster audit") as connection:
+                followed = fetch_one(connection, _PEER_STREAMS, PEER_ROLE)
+        except ClusterError as error:
+            text = Sentence("The agent cannot open a new session. %(why)s", why=error.message)
+            return Finding("database_login", text, error.remedy)
+        try:
+            if followed:  # else this gateway is passive and logged in, or the peer is away
+                self._open_peer().close()
+        except ClusterError as error:
+            return Finding(
+                "database_login",
+                Sentence(
+                    "This gateway could not replicate from the other one after a failover. %(why)s", why=error.message
+                ),
+                Sentence("Check the alarms, the firewall and the PostgreSQL log of the passive gateway."),
+                blocking=False,
+            )
+        return None
+
+
+def _detoast_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
+    return list(long_values.trigger_statements(connection, tables))
+
+
+def _restore_roles(connection: Connection) -> list[str]:
+    changes: list[Change] = []
+    make_roles(connection, changes)
+    return [change.what for change in changes]
+
+
+def _repair(connection: Connection, restore: Callable[[], list[str]]) -> Iterator[Finding]:
+    """Log what ``restore`` has put back, or yield why it could not."""
+    try:
+        with failures(Sentence("A change to PostgreSQL cannot be undone")):
+            restored = restore()
+    except ClusterError as error:
+        if connection.closed:
+            raise
+        yield Finding("database_configuration", error.message, error.remedy)
+    else:
+        if restored:
+            log.warning("Somebody has changed PostgreSQL. Put back: %s", "; ".join(restored))

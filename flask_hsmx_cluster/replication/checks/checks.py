@@ -1,0 +1,356 @@
+"""Periodic checks of the shared tables, for example after a migration.
+
+Findings become alarms: a blocking one is critical.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from dataclasses import dataclass, field, replace
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence, joined
+from ...core.logs import Trouble
+from ...errors import ClusterError, Finding, blocking_first
+from ..api import CheckResult
+from ..failover import subscriptions
+from ..failover.write_fence import unprotected_tables
+from ..postgres import disk_space, owner_rights
+from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, published_tables, shared_tables
+from ..postgres.connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
+from ..postgres.names import PUBLICATIONS, SCHEMA
+from ..postgres.row_sql import Rows
+from ..prepare import access, table_checks
+from ..prepare.table_checks import check_tables
+from ..scope.scope import Scope
+from ..scope.table_schema import compare_layouts
+from ..storage import archived_copies, migration_state
+from ..task import BackgroundTask
+
+#: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
+WAL_WARNING_FRACTION = 0.4
+WAL_CRITICAL_FRACTION = 0.8
+#: Findings per report. If many tables have the same problem, a few examples suffice.
+MAX_FINDINGS = 60
+#: How much of the server's log is searched for a worker's last error, bytes.
+MAX_LOG_BYTES = 64 * 1024
+_SLOTS = b"""
+SELECT coalesce(wal_status, ''), safe_wal_size,
+       (SELECT setting::bigint * 1024 * 1024 FROM pg_settings WHERE name = 'max_slot_wal_keep_size')
+FROM pg_replication_slots WHERE slot_name = ANY(%s)
+"""
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class CheckedGateway:
+    """The gateway to check.
+
+    :param declared: the scope as the host declares it; ``scope``: the part that can be shared at present.
+    :param peer_id: "" without a peer.
+    """
+
+    declared: Scope
+    scope: Scope
+    name: str
+    peer_name: str
+    peer_id: str
+
+
+@dataclass
+class CheckReport:
+    """The result of one run.
+
+    :param done: the repairs made, in words.
+    :param renew: tables are new or lost their write fence, so publications and fences must be recreated.
+    """
+
+    findings: list[Finding] = field(default_factory=list)
+    done: list[str] = field(default_factory=list)
+    renew: bool = False
+
+
+def check_database(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
+    """Check this gateway's database, and compare its schema with the active gateway's.
+
+    :param peer: the active gateway's, if this one is passive and it can be reached.
+    """
+    result = CheckReport()
+    with failures(Sentence("The shared tables cannot be inspected")):
+        if peer is not None:
+            migration_state.exchange_steps(connection, peer)
+        result.findings += migration_state.skipped_step_findings(connection, gateway.name)
+        declared = gateway.declared
+        now = table_checks.present_scope(connection, gateway.declared)
+        result.findings += check_tables(connection, declared.shared_names(), declared)
+        result.findings += (finding for finding in declared.findings if finding.blocking)
+        result.findings += _check_missing_columns(table_checks.resolve_schemas(connection, declared), now)
+        result.findings += _check_pending_copies(connection)
+        result.findings += _check_retained_wal(connection, gateway)
+        result.findings += disk_space.check(fetch_one(connection, "SHOW data_directory"))
+        missing = unprotected_tables(connection, now)
+        result.renew = bool(missing or now != gateway.scope or subscriptions.pending_statements(connection, now))
+        if missing:
+            result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
+    if peer is not None and not migration_state.is_pending(connection, peer):  # else not_following has the remedy
+        schema_findings = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
+        result.findings += schema_findings
+        if not any(finding.blocking for finding in schema_findings):
+            result.done += resync_recreated(connection, peer) or subscribe_new_tables(connection, peer, gateway.scope)
+    result.findings = blocking_first(result.findings)  # the first of a kind becomes its alarm
+    return result
+
+
+# The schema --------------------------------------------------------------------------------------------------------
+
+
+def compare(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
+    """On the passive gateway: return how its shared tables differ from the active gateway's.
+
+    :param peer: to the active gateway's database.
+    """
+    with failures(Sentence("The tables of the two gateways cannot be compared")):
+        sent = published_tables(peer, PUBLICATIONS, scope)
+        declared = {(table.schema, table.table): table for table in table_checks.table_specs(scope)}
+        local_tables = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
+        return compare_layouts(
+            table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name
+        )
+
+
+def require_compatible_schema(
+    connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str
+) -> None:
+    """Check that this gateway can store the active gateway's rows, before replication starts.
+
+    :raises SchemaMismatch: it cannot; with the reason and the remedy.
+    """
+    migration_state.require_same_revision(connection, peer, name, peer_name)
+    blocking = [finding for finding in compare(connection, peer, scope, name, peer_name) if finding.blocking]
+    if blocking:
+        more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
+        raise SchemaMismatch(joined([blocking[0].text, more]), blocking[0].remedy)
+
+
+def resync_recreated(connection: Connection, peer: Connection) -> list[str]:
+    """Have a rejoin fetch the tables that the active gateway has recreated under the same name.
+
+    :func:`subscribe_new_tables` must not run meanwhile, or both would copy the rows of a new table.
+
+    :return: what was done, in words.
+    """
+    if not all(stream.enabled for stream in subscriptions.streams(connection)):
+        return []  # a rejoin is under way, or to come
+    names = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
+    return (
+        [Sentence("Recreated on the active gateway and copied again: %(tables)s", tables=", ".join(names))]
+        if names
+        else []
+    )
+
+
+def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope) -> list[str]:
+    """Subscribe to newly shared tables, which PostgreSQL ignores until the subscription is refreshed.
+
+    Their local rows are archived first, as in the initial copy.
+
+    :return: what was done, in words.
+    """
+    done: list[str] = []
+    for stream in subscriptions.streams(connection):
+        subscribed = subscriptions.subscribed_tables(connection, stream.name)
+        sent = shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
+        new = [table for name, table in sent.items() if name not in subscribed]
+        if not stream.enabled or not new or not all(_is_shared(scope, table) for table in new):
+            continue
+        if not any(still.name == stream.name and still.enabled for still in subscriptions.streams(connection)):
+            continue  # this gateway is leaving: every table looks new to a subscription that was dropped
+        with failures(Sentence("Replication of newly shared tables cannot be started")):
+            for table in describe_counterparts(connection, new).values():
+                _clear_table(connection, table)
+            access.grant_apply(connection)
+            connection.execute(
+                sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
+                    sql.Identifier(stream.name)
+                )
+            )
+            subscriptions.record_followed(connection, new)
+        done.append(
+            Sentence("Newly shared and being copied: %(tables)s", tables=", ".join(table.name for table in new))
+        )
+    return done
+
+
+def _is_shared(scope: Scope, wanted: SharedTable) -> bool:
+    if wanted.schema == SCHEMA:
+        return True  # a newer version of ours publishes one more
+    table_scope = scope.find(wanted.schema, wanted.name)
+    return table_scope is not None and table_scope.kind != "local"
+
+
+def _clear_table(connection: Connection, table: SharedTable) -> None:
+    rows = Rows(table)
+    with owner_rights.transaction(connection) as owners:
+        connection.execute("SET LOCAL session_replication_role = replica")
+        owner = owners.of(table.oid)
+        if not owner.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))):
+            return
+        archived_copies.archive_tables(
+            connection, [(table.schema, table.name)], archived_copies.make_timestamp(connection)
+        )
+        owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
+
+
+def _check_pending_copies(connection: Connection) -> Iterator[Finding]:
+    for subscription in subscriptions.PUBLICATIONS_OF:
+        for name, copied in subscriptions.subscribed_tables(connection, subscription).items():
+            if not copied:
+                yield pending_copy_finding(name)
+
+
+def pending_copy_finding(name: Name) -> Finding:
+    return Finding(
+        "table_copying",
+        Sentence(
+            "The new table %(name)s has not been copied yet. Its rows would be missing after a failover.",
+            name=".".join(name),
+        ),
+        Sentence("Wait for the copy to finish. If it fails, another alarm shows the reason."),
+        blocking=False,
+    )
+
+
+def _check_missing_columns(declared: Scope, present: Scope) -> Iterator[Finding]:
+    """Yield declared columns that the host has not created yet."""
+    for table in declared.shared():
+        present_table = present.find(table.schema, table.table)
+        if present_table and (missing := [column for column in table.columns if column not in present_table.columns]):
+            yield Finding(
+                "column_missing",
+                Sentence(
+                    "The table %(name)s lacks these declared columns: %(missing)s.",
+                    name=table.name,
+                    missing=", ".join(missing),
+                ),
+                Sentence("Run the firmware's migration (for example: flask db upgrade)."),
+            )
+
+
+# Disk space --------------------------------------------------------------------------------------------------------
+
+
+def _check_retained_wal(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
+    """Check whether the WAL retained for the peer is near its limit."""
+    names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
+    for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
+        if finding := wal_finding(status, left, max_bytes, gateway.peer_name):
+            yield finding
+            return
+
+
+def wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
+    """Return the finding about the WAL retained for the peer, if any.
+
+    :param left: how much more may be written, bytes; None without a bound.
+    :param most: ``max_slot_wal_keep_size``, bytes.
+    """
+    if status == "lost":
+        return Finding(
+            "wal_kept",
+            Sentence("The changes kept for %(peer_name)s exceeded the limit and were dropped.", peer_name=peer_name),
+            Sentence(
+                "Bring %(peer_name)s back online. Its tables are then compared and resynced automatically.",
+                peer_name=peer_name,
+            ),
+        )
+    if left is None or max_bytes <= 0:
+        return None
+    used = 1 - max(0, left) / max_bytes
+    if used < WAL_WARNING_FRACTION:
+        return None
+    return Finding(
+        "wal_kept",
+        Sentence(
+            "The changes kept for %(peer_name)s use %(used)s of the limit of %(mb)s MB.",
+            peer_name=peer_name,
+            used=f"{used:.0%}",
+            mb=max_bytes // 10**6,
+        ),
+        Sentence(
+            "Bring %(peer_name)s back online soon. Beyond the limit (max_slot_wal_keep_size) it needs a full resync.",
+            peer_name=peer_name,
+        ),
+        blocking=used >= WAL_CRITICAL_FRACTION,
+    )
+
+
+# Why a worker ended --------------------------------------------------------------------------------------------------
+
+
+def last_failure(connection: Connection) -> str:
+    """Return what PostgreSQL logged when a replication worker failed last; "" if that cannot be read.
+
+    No catalog has this information. Without a log collector, the server's standard error is read if it is a file.
+    """
+    file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
+    size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
+    if not size:  # a pipe, a socket, the journal
+        return ""
+    data = fetch_one(
+        connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - MAX_LOG_BYTES), MAX_LOG_BYTES
+    )
+    return last_apply_error(bytes(data).decode(errors="replace"))
+
+
+class CheckTask(BackgroundTask[CheckResult]):
+    """Runs the checks in the background, because the peer may be slow to answer."""
+
+    def __init__(self, open_connection: Callable[[], Connection]) -> None:
+        super().__init__("checks", CheckResult(number=0, findings=[], done=[], renew=False, error=""))
+        self._result = self._idle  # of the run that is under way
+        self._open = open_connection
+        self._number = 0
+        self._peer_unreachable = Trouble(log, "The other gateway's tables are compared again")
+
+    def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
+        """Start a run unless one is under way, and return the number that its report will have.
+
+        :param peer_here: DSN of the active gateway's database; "" skips the comparison with it.
+        """
+        if not self.under_way():
+            self._number += 1
+            self._result = {**self._state, "renew": False}
+            self._start(lambda: self._check(gateway, peer_here), **self._state)
+        return self._number
+
+    def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
+        with (
+            failures(Sentence("The shared tables cannot be inspected")),
+            self._connect_to_peer(peer_here) or nullcontext() as peer,
+            self._open() as connection,
+        ):
+            report = check_database(connection, gateway, peer)
+            findings = [finding.as_dict() for finding in report.findings[:MAX_FINDINGS]]
+            self._result = CheckResult(
+                number=self._number, findings=findings, done=list(report.done), renew=report.renew, error=""
+            )
+            failure = last_failure(connection) if peer_here else ""
+            self._result |= {"failure": failure, "failure_remedy": remedy_for(failure)}
+
+    def _finish(self, **outcome: object) -> None:
+        error = outcome.get("error")
+        self._state = {**self._result, "error": error if isinstance(error, str) else "", "number": self._number}
+
+    def _connect_to_peer(self, peer_here: str) -> Connection | None:
+        if not peer_here:
+            return None
+        try:
+            connection = connect(peer_here, "hsmx_cluster checks")
+        except ClusterError as error:
+            self._peer_unreachable.failed(f"The other gateway's tables are not compared: {error.message}")
+            return None
+        self._peer_unreachable.over()
+        return connection

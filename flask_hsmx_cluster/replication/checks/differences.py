@@ -1,0 +1,227 @@
+"""What the comparisons have found, as alarms and a proof, and the schedule of the daily comparison.
+
+The passive gateway compares. Both gateways keep its findings in a file, so that these outlast a restart and a failover.
+Each reads the other's copy, and the higher revision wins.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated
+
+from ...core import values
+from ...core.health.alarms import Alarm
+from ...core.health.proofs import Proof
+from ...core.heartbeat.data_freshness import boot_time_of
+from ...core.i18n.sentence import Sentence, printable_only
+from ...core.linux import file_io
+from ...core.linux.clock import Moment, boot_time_s
+from ...core.node.cluster import Cluster
+from ...core.values import Count, Text, max_length, printable
+from ...errors import cause_of
+from ..api import Comparison, TableComparison
+from ..scope.scope import MAX_TABLES
+from .verdict import table_verdict
+
+log = logging.getLogger(__name__)
+FILE_NAME = "comparison.json"
+COMPARE_INTERVAL_S = 24 * 3600.0
+#: Interval after a comparison that failed, s.
+RETRY_INTERVAL_S = 3600.0
+#: A comparison that is due waits until replication has run this long, s. A start or a failover is load enough.
+START_DELAY_S = 300.0
+#: The same for checking whether a resync has mended a known difference, s.
+RECHECK_DELAY_S = 10.0
+#: This many scheduled comparisons in a row fail before that is an alarm.
+MAX_FAILURES = 3
+#: A difference does not go away with time, s.
+DIFFERENCE_MAX_AGE_S = float(values.MAX_INTEGER)
+#: Tables that an alarm names.
+MAX_TABLES_NAMED = 5
+
+
+@dataclass(frozen=True)
+class Findings:
+    """What is known from all comparisons of one pair of gateways.
+
+    :param pair: the ids of both.
+    :param tables: those that were seen to differ, and not to be equal since.
+    :param seen_at: wall time, ISO, at which a difference was last seen.
+    :param failures: scheduled comparisons in a row that could not read every table.
+    """
+
+    pair: Text = ""
+    revision: Count = 0
+    tables: Annotated[tuple[Annotated[str, printable(140)], ...], max_length(2 * MAX_TABLES)] = ()
+    seen_at: Text = ""
+    failures: Count = 0
+
+    def updated(self, state: Comparison) -> Findings:
+        """Return the findings after a comparison that has ended. What it could not tell stays as it was."""
+        repair = state["repaired"]
+        known = set(self.tables) - set(map(printable_only, repair["tables"] if repair else ()))
+        seen_at = self.seen_at
+        if state["result"] is not None:
+            tables = {printable_only(table["table"]): table for table in state["result"]["tables"]}
+            differing = {name for name, table in tables.items() if table_verdict(table) == "different"}
+            known = differing | {name for name in known & tables.keys() if _may_hide_difference(tables[name])}
+            seen_at = state["ended_at"] if differing else seen_at
+        failures = self.failures + (state["mode"] == "scheduled") if _has_failed(state) else 0
+        return Findings(self.pair, self.revision + 1, tuple(sorted(known)), seen_at, failures)
+
+
+@dataclass(frozen=True)
+class _Saved:
+    """The file's content. ``due`` is this gateway's next comparison."""
+
+    findings: Findings
+    due: Moment
+
+
+class DifferenceMonitor:
+    """Keeps the findings, and says when to compare. Thread-safe; readers never wait."""
+
+    def __init__(self, cluster: Cluster, state_dir: str) -> None:
+        self._cluster = cluster
+        self._path = Path(state_dir, FILE_NAME)
+        self._lock = threading.Lock()
+        self._findings = Findings()
+        self._due_s = boot_time_s()
+        self._ended_s = 0.0  # of the last comparison that the findings include
+        self._started_s = 0.0
+        self._following_since: float | None = None
+        self._unsaved = False
+        self._load()
+
+    @property
+    def findings(self) -> Findings:
+        """The findings about the present pair."""
+        pair = self._pair_id()
+        return self._findings if self._findings.pair == pair else Findings(pair)
+
+    def observe(self, state: Comparison) -> None:
+        """Take in this gateway's last comparison, if it is new."""
+        with self._lock:
+            ended_s = state.get("ended_s") or 0.0
+            if ended_s > self._ended_s:
+                self._ended_s = ended_s
+                self._due_s = self._ended_s + (RETRY_INTERVAL_S if _has_failed(state) else COMPARE_INTERVAL_S)
+                self._save(self.findings.updated(state))
+
+    def merge(self, theirs: Findings) -> None:
+        """Adopt the other gateway's findings if they are newer. Of two that are as new, the worse counts."""
+        with self._lock:
+            ours = self.findings
+            if theirs.pair == ours.pair and _rank(theirs) > _rank(ours):
+                self._save(theirs)
+
+    def maintain(self) -> None:
+        """Forget a former pair, whose gateways may join again, and repeat a write that failed."""
+        with self._lock:
+            if self._findings.pair not in ("", self._pair_id()) and not self._cluster.foreign:
+                self._save(Findings())
+            elif self._unsaved:
+                self._save(self._findings)
+
+    def is_due(self, following: bool, now: float) -> bool:
+        """Return whether a scheduled comparison is to start. Call it about once a second.
+
+        :param following: this gateway is passive and replicates.
+        """
+        if not following:
+            self._following_since = None
+            return False
+        if self._following_since is None:
+            self._following_since = now
+        unchecked = bool(self._findings.tables) and max(self._started_s, self._ended_s) < self._following_since
+        overdue = now >= self._due_s and now - self._following_since >= START_DELAY_S
+        return overdue or (unchecked and now - self._following_since >= RECHECK_DELAY_S)
+
+    def note_start(self, now: float) -> None:
+        """Record that a scheduled comparison starts. If it is lost with its worker, another follows."""
+        self._started_s = now
+        self._due_s = now + RETRY_INTERVAL_S
+
+    def alarms(self) -> Iterator[Alarm]:
+        findings = self.findings
+        if findings.tables:
+            yield Alarm(
+                "data_differs",
+                "critical",
+                _describe(findings),
+                Sentence(
+                    "Press “Repair” on the page “Compare the data”, or run `flask cluster verify --repair`. The active "
+                    "gateway's rows stay, and the other rows go to quarantine."
+                ),
+            )
+        if findings.failures >= MAX_FAILURES:
+            yield Alarm(
+                "data_unverified",
+                "warning",
+                Sentence("The daily comparison of the data keeps failing. A difference would go unnoticed."),
+                Sentence("The page “Compare the data” shows the cause. Remove it, then compare again."),
+            )
+
+    def proofs(self) -> Iterator[Proof]:
+        """Yield a failed proof while a difference is known. A pair that was never compared is ready."""
+        findings = self.findings
+        if findings.tables and self._cluster.role() == "passive":
+            observed_at = boot_time_of(findings.seen_at, boot_time_s())
+            yield Proof(
+                "data_equal", Sentence("Shared rows"), False, _describe(findings), observed_at, DIFFERENCE_MAX_AGE_S
+            )
+
+    def _pair_id(self) -> str:
+        settings = self._cluster.settings()
+        return " ".join(sorted(node.node_id for node in settings.nodes)) if settings else ""
+
+    def _load(self) -> None:
+        try:
+            saved = values.read(_Saved, json.loads(self._path.read_bytes()))
+            self._findings = saved.findings
+            left_s = saved.due.left_s()
+        except FileNotFoundError:
+            return
+        except (OSError, ValueError, TypeError, RecursionError) as error:
+            log.warning("%s cannot be read, so the data is compared anew: %s", self._path, error)
+            return
+        if left_s <= COMPARE_INTERVAL_S:  # otherwise the clock went back across a reboot
+            self._due_s += left_s
+
+    def _save(self, findings: Findings) -> None:
+        self._findings = findings
+        saved = _Saved(findings, Moment.after(self._due_s - boot_time_s()))
+        try:
+            file_io.write(self._path, json.dumps(values.write(saved)))
+        except OSError as error:
+            if not self._unsaved:
+                log.warning("%s cannot be written yet: %s", self._path, cause_of(error))
+            self._unsaved = True
+        else:
+            self._unsaved = False
+
+
+def _has_failed(state: Comparison) -> bool:
+    return state["result"] is None or any(table["problem"] for table in state["result"]["tables"])
+
+
+def _may_hide_difference(table: TableComparison) -> bool:
+    """A row that keeps changing on both gateways is being replicated. A bucket that does may hold another row."""
+    return bool(table["problem"] or (table["unsettled"] and not table["key_columns"]))
+
+
+def _rank(findings: Findings) -> tuple[int, int, tuple[str, ...], int]:
+    return findings.revision, len(findings.tables), findings.tables, findings.failures
+
+
+def _describe(findings: Findings) -> str:
+    more = ", …" if len(findings.tables) > MAX_TABLES_NAMED else ""
+    return Sentence(
+        "The two gateways have different rows in these tables: %(tables)s.",
+        tables=", ".join(findings.tables[:MAX_TABLES_NAMED]) + more,
+    )

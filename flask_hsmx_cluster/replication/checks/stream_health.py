@@ -1,0 +1,196 @@
+"""Turns the replicator's observations of the change streams into proofs and alarms. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from ...core.health.alarms import Alarm
+from ...core.health.proofs import Proof
+from ...core.i18n.sentence import Sentence
+from ...core.values import write
+from ...errors import Finding
+from ..api import DatabaseReport, OutgoingStatus
+from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
+
+_Key = TypeVar("_Key")
+#: A stream is proven if the peer has applied everything that is older than this, s.
+MAX_LAG_S: Final = 5.0
+#: Delay of the alarm that a stream is behind, s. A large transaction takes less.
+LAG_ALARM_DELAY_S: Final = 30.0
+#: Delay of the alarm that an apply worker waits for a lock, s. A usual migration takes less.
+LOCK_ALARM_DELAY_S: Final = 15.0
+#: The replicator reports every second. An older report proves nothing, s.
+MAX_REPORT_AGE_S: Final = 15.0
+#: Key and subject of each stream's proof.
+_PROOFS: Final = {
+    SUBSCRIPTION: ("database_shared", Sentence("Shared tables")),
+    SUBSCRIPTION_BULK: ("database_bulk", Sentence("Bulk tables")),
+}
+_STANDBY: Final = ("database_standby", Sentence("Database of the passive gateway"))
+_ALTERED: Final = Sentence("Somebody changed the cluster's publications. They are being restored.")
+
+
+@dataclass(frozen=True)
+class Delivery:
+    """One stream from this gateway to its peer.
+
+    :param has_slot: its replication slot is usable.
+    :param connected: the peer's apply worker reads the slot.
+    :param delivered_at: boot time up to which the peer has applied all changes, s; None if that was not seen.
+    :param lag_s: age of the oldest noted position that the peer has not reached.
+    """
+
+    subscription: str
+    has_slot: bool
+    connected: bool
+    delivered_at: float | None
+    lag_s: float
+    lag_bytes: int
+
+    @property
+    def keeps_up(self) -> bool:
+        return self.delivered_at is not None and self.lag_s <= MAX_LAG_S
+
+
+@dataclass(frozen=True)
+class StreamReport:
+    """One observation of this gateway's outgoing streams.
+
+    :param observed_at: boot time, s.
+    :param altered: the cluster's publications that somebody has changed.
+    :param findings: other publications that make writes fail.
+    :param tables_digest: changes when somebody alters a shared table.
+    """
+
+    observed_at: float
+    writable: bool
+    deliveries: tuple[Delivery, ...]
+    altered: tuple[str, ...]
+    findings: tuple[Finding, ...]
+    tables_digest: int = 0
+
+    def as_dict(self) -> OutgoingStatus:
+        return OutgoingStatus(
+            observed_at=self.observed_at,
+            writable=self.writable,
+            deliveries=write(self.deliveries),
+            altered=list(self.altered),
+            findings=[finding.as_dict() for finding in self.findings],
+            tables_digest=self.tables_digest,
+        )
+
+    @classmethod
+    def from_dict(cls, data: OutgoingStatus) -> StreamReport:
+        deliveries = tuple(Delivery(**delivery) for delivery in data["deliveries"])
+        findings = tuple(Finding(**finding) for finding in data["findings"])
+        altered = tuple(data["altered"])
+        return cls(data["observed_at"], data["writable"], deliveries, altered, findings, data["tables_digest"])
+
+
+class StreamHealth:
+    """The state of the streams on this gateway, from the replicator's reports."""
+
+    def __init__(self) -> None:
+        self.report: StreamReport | None = None
+        self._role = ""
+        self._follows = False
+        self._behind_since: dict[str, float] = {}
+        self._blocked_since: dict[tuple[str, int], float] = {}  # by subscription and blocking process
+
+    def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
+        """Take the replicator's reply, with the roles at that time."""
+        self._role = role
+        self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
+        if report is None:  # the replicator is of an earlier version
+            return
+        now = report.observed_at
+        streams = reply["streams"]
+        self._follows = reply["follows"] and not reply["following"]["under_way"]
+        blocked = [(stream["name"], stream["blocked_by"]) for stream in streams if stream["blocked_by"]]
+        self._blocked_since = {wait: self._blocked_since.get(wait, now) for wait in blocked}
+        # A peer that reads no stream at all is away or being copied, and other alarms say so.
+        expected = peer_role == "passive" and report.writable and any(each.connected for each in report.deliveries)
+        self._behind_since = {
+            delivery.subscription: self._behind_since.get(delivery.subscription, now)
+            for delivery in report.deliveries
+            if expected and not delivery.keeps_up
+        }
+
+    def proofs(self, role: str, peer: str) -> Iterator[Proof]:
+        """Yield a proof for each stream on the active gateway, and one for the database on the passive gateway."""
+        report = self.report if role == self._role else None
+        if role == "passive":
+            yield self._prove_standby(report) if report else Proof(*_STANDBY)
+        elif report is None:
+            yield Proof(*_PROOFS[SUBSCRIPTION])
+        else:
+            yield from (_prove_delivery(report, delivery, peer) for delivery in report.deliveries)
+
+    def _prove_standby(self, report: StreamReport) -> Proof:
+        if not self._follows:
+            fault: str = Sentence("The database does not replicate from the active gateway yet.")
+        elif report.altered:
+            fault = _ALTERED
+        elif not all(delivery.has_slot for delivery in report.deliveries):
+            fault = Sentence("A replication slot that is needed after a failover is missing.")
+        else:
+            fault = report.findings[0].text if report.findings else ""
+        text = fault or Sentence("Its subscriptions, publications and replication slots are in order.")
+        return Proof(*_STANDBY, not fault, text, report.observed_at, MAX_REPORT_AGE_S)
+
+    def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
+        """On the active gateway: yield an alarm if a stream has been behind for long."""
+        for subscription in self._lasting_longer_than(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+            yield Alarm(
+                "data_behind",
+                "critical",
+                _describe_lag(subscription, peer),
+                Sentence(
+                    "Check the load and the PostgreSQL log on %(peer)s. %(own)s keeps the changes in the meantime.",
+                    own=own,
+                    peer=peer,
+                ),
+            )
+
+    def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
+        """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
+        for _, pid in self._lasting_longer_than(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+            yield Alarm(
+                "apply_blocked",
+                "critical",
+                Sentence(
+                    "%(own)s cannot store the changes from %(peer)s: database session %(pid)s locks a shared table.",
+                    own=own,
+                    peer=peer,
+                    pid=str(pid),
+                ),
+                Sentence(
+                    "Let that session finish its work, or end it on %(own)s: SELECT pg_terminate_backend(%(pid)s)",
+                    own=own,
+                    pid=str(pid),
+                ),
+            )
+
+    def _lasting_longer_than(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
+        report = self.report
+        return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
+
+
+def _prove_delivery(report: StreamReport, delivery: Delivery, peer: str) -> Proof:
+    key, subject = _PROOFS[delivery.subscription]
+    if report.altered:
+        return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)
+    if not delivery.keeps_up:
+        return Proof(
+            key, subject, False, _describe_lag(delivery.subscription, peer), report.observed_at, MAX_REPORT_AGE_S
+        )
+    text = Sentence("%(peer)s has stored the latest changes.", peer=peer)
+    return Proof(key, subject, True, text, delivery.delivered_at, MAX_REPORT_AGE_S)
+
+
+def _describe_lag(subscription: str, peer: str) -> str:
+    if subscription == SUBSCRIPTION_BULK:
+        return Sentence("%(peer)s has not stored the latest changes to the bulk tables.", peer=peer)
+    return Sentence("%(peer)s has not stored the latest changes to the shared tables.", peer=peer)

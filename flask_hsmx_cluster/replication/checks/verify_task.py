@@ -1,0 +1,175 @@
+"""Runs a comparison, or a repair between two comparisons, in the background, and reports it as JSON."""
+
+from __future__ import annotations
+
+import json
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import asdict
+from typing import Final, get_args
+
+from ...core.i18n.sentence import Sentence, joined
+from ...core.linux.clock import boot_time_s
+from ..api import Comparison, ComparisonMode, ComparisonResult, TableComparison
+from ..postgres.connections import Connection, DatabaseFailure
+from ..postgres.names import FOLLOWING
+from ..resync.verify import Replicas, VerifyProgress, VerifyResult, verify
+from ..scope.scope import Scope
+from ..task import BackgroundTask, Fields
+from . import repair
+from .verdict import overall_verdict, table_verdict
+
+#: By rank.
+MODES: Final = get_args(ComparisonMode)
+#: Opens a connection with an application name.
+Opener = Callable[[str], Connection]
+SESSION_NAME: Final = "hsmx_cluster verify"
+
+#: A scheduled comparison rests this many times as long as it has worked.
+REST_FACTOR: Final = 3.0
+#: Keys shown of each table that differs.
+MAX_KEYS_SHOWN: Final = 20
+#: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
+MAX_KEY_CHARACTERS: Final = 80
+MAX_KEYS_BYTES: Final = 100_000
+#: Subject and remedy of a failed connection. The passive gateway compares, but both show the error.
+_ACTIVE: Final = (
+    Sentence("Database of the active gateway"),
+    Sentence("Check the sync and backup links, then PostgreSQL on the active gateway."),
+)
+_PASSIVE: Final = (Sentence("Database of the passive gateway"), Sentence("Check PostgreSQL on the passive gateway."))
+
+
+class _Superseded(Exception):
+    """A request has replaced the comparison that was under way."""
+
+
+class ComparisonTask(BackgroundTask[Comparison]):
+    """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago."""
+
+    def __init__(self) -> None:
+        idle = Comparison(
+            under_way=False,
+            mode="requested",
+            error="",
+            remedy="",
+            began_at="",
+            ended_at="",
+            ended_s=None,
+            progress=None,
+            result=None,
+            repaired=None,
+        )
+        super().__init__("verify", idle)
+        self._lock = threading.RLock()  # a request changes the state too
+        self._superseded = threading.Event()
+        self._working_since = 0.0
+
+    def begin(
+        self, active: Opener, passive: Opener, scope: Scope, passive_id: str, mode: ComparisonMode = "requested"
+    ) -> Comparison:
+        """Start a run. One that is under way starts again if this mode ranks higher, and otherwise goes on."""
+
+        def work() -> Fields:
+            with self._lock:
+                repairs = self._state["mode"] == "repair"
+                self._superseded.clear()
+            name = FOLLOWING if repairs else SESSION_NAME  # a promotion ends the sessions that may write
+            with (
+                _open_session(active, SESSION_NAME, *_ACTIVE) as source,
+                _open_session(passive, name, *_PASSIVE) as copy,
+            ):
+                replicas = Replicas(source, copy, scope, passive_id)
+                return {"result": result_as_json(self._repair(replicas) if repairs else self._verify(replicas))}
+
+        with self._lock:
+            if not self._state["under_way"]:
+                if self.under_way():  # it has reported its end already
+                    self._thread.join()
+                self._start(work, mode=mode)
+            elif MODES.index(mode) > MODES.index(self._state["mode"]):
+                self._update(mode=mode, progress=None)
+                self._superseded.set()
+            return self.state()
+
+    def _run(self, work: Callable[[], Fields | None]) -> None:
+        while True:
+            try:
+                outcome = work() or {}
+            except _Superseded:
+                outcome = {}
+            except Exception as error:
+                outcome = self._failed(error)
+            with self._lock:
+                if not self._superseded.is_set():
+                    return self._finish(**outcome, ended_s=boot_time_s())
+
+    def _update(self, **fields: object) -> None:
+        with self._lock:
+            super()._update(**fields)
+
+    def _verify(self, replicas: Replicas) -> VerifyResult:
+        self._began = self._working_since = time.monotonic()
+        if self._state["mode"] == "scheduled":
+            for connection in (replicas.active, replicas.passive):
+                connection.execute("SET max_parallel_workers_per_gather = 0")
+        return verify(replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report)
+
+    def _repair(self, replicas: Replicas) -> VerifyResult:
+        result = self._verify(replicas)
+        if not any(table.differing for table in result.tables):
+            return result
+        self._update(progress=None, result=result_as_json(result))  # it counts even if the repair fails
+        repaired = repair.quarantine_differences(replicas, result)
+        repair.wait_for_resync(replicas.passive)
+        self._update(repaired=asdict(repaired), result=None)
+        return self._verify(replicas)
+
+    def _report(self, progress: VerifyProgress) -> None:
+        now = time.monotonic()
+        left_s = self._left_s(progress.all_rows, progress.all_expected)
+        self._update(progress={**vars(progress), "took_s": round(now - self._began, 1), "left_s": left_s})
+        rest_s = REST_FACTOR * (now - self._working_since) if self._state["mode"] == "scheduled" else 0
+        if self._superseded.wait(rest_s):
+            raise _Superseded
+        self._working_since = time.monotonic()
+
+
+@contextmanager
+def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -> Iterator[Connection]:
+    """Connect to one gateway's database. If that fails or breaks, say which one it was."""
+    connection = None
+    try:
+        with open_database(name) as connection:
+            yield connection
+    except DatabaseFailure as error:
+        if connection is not None and not connection.broken:
+            raise
+        raise DatabaseFailure(joined([subject, error.message], ": "), remedy) from None
+
+
+def result_as_json(result: VerifyResult) -> ComparisonResult:
+    """Return a result in a form that fits into a message between the gateways."""
+    tables: list[TableComparison] = []
+    bytes_left = MAX_KEYS_BYTES
+    for table in result.tables:
+        keys = [[str(part)[:MAX_KEY_CHARACTERS] for part in key] for key in table.differing[:MAX_KEYS_SHOWN]]
+        while keys and len(json.dumps(keys)) > bytes_left:
+            keys.pop()
+        bytes_left -= len(json.dumps(keys)) if keys else 0
+        entry: TableComparison = {
+            "table": table.table,
+            "rows": table.rows,
+            "equal": table.equal,
+            "key_columns": list(table.key_columns),
+            "differing": keys,
+            "differing_rows": len(table.differing),
+            "unsettled": table.unsettled,
+            "incomplete": table.incomplete,
+            "problem": table.problem,
+        }
+        tables.append({**entry, "verdict": table_verdict(entry)})
+    summary: ComparisonResult = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
+    return {**summary, "verdict": overall_verdict(summary)}

@@ -1,0 +1,1 @@
+"""Promotion and demotion: the write fence, sequences, the commit mode and subscriptions."""

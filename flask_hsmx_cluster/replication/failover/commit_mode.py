@@ -1,0 +1,356 @@
+"""Synchronous or asynchronous commit: replication lag, flushing, and write throttling.
+
+Only the active gateway sets a synchronous standby name, and only while the peer keeps up. Without a standby every
+commit would wait forever, and PostgreSQL reports a cancelled wait as success.
+"""
+
+from __future__ import annotations
+
+import logging
+import select
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ...core.logs import Trouble
+from ...core.rpc.worker_api import FollowerReport
+from ...errors import ClusterError
+from ..config import ReplicatorConfig
+from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.names import FOLLOWS, SUBSCRIPTION, WAITS
+from . import subscriptions, timelines, write_fence
+
+_NAMES = b"""SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names'
+    ORDER BY seqno DESC LIMIT 1), ''), current_setting('synchronous_standby_names')"""
+log = logging.getLogger(__name__)
+#: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
+FAST_POLL_INTERVAL_S = 0.05
+SLOW_POLL_INTERVAL_S = 1.0
+_FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+WHERE d.datname = current_database() AND subname = %s AND subenabled"""
+_PEER_MODE = b"""SELECT current_setting('synchronous_standby_names') = %s,
+    (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
+#: The lag must shrink linearly to zero within this time, s.
+CATCH_UP_TARGET_S: Final = 5.0
+#: Each transaction is slowed by this much at most, ms.
+MAX_DELAY_MS: Final = 50
+#: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
+THROTTLE_TIMEOUT_S: Final = 30.0
+#: Throttling expires unless it is renewed within this time, s.
+THROTTLE_LEASE_S: Final = 1.0
+_FOLLOWER_QUERY: Final = b"""
+SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_insert_lsn() AND CASE
+           WHEN current_setting('synchronous_standby_names') = '' THEN %s::pg_lsn <= r.replay_lsn
+               AND EXISTS (SELECT FROM pg_stat_activity WHERE application_name = %s)
+           ELSE %s::pg_lsn <= s.confirmed_flush_lsn END,
+       (SELECT joined_system FROM hsmx_cluster.node),
+       (pg_current_wal_lsn() - '0/0')::bigint,
+       CASE current_setting('synchronous_standby_names') WHEN '' THEN (r.replay_lsn - '0/0')::bigint END,
+       current_setting('synchronous_standby_names')
+FROM pg_replication_slots s LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
+WHERE s.slot_name = %s
+"""
+_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = NULL, fork_bulk_lsn = NULL"
+
+
+@dataclass(frozen=True)
+class Follower:
+    """The peer's subscriptions as the active one sees them.
+
+    :param streaming: its synchronous subscription has caught up and streams.
+    :param lag_bytes: what it has not confirmed yet.
+    :param kept_bytes: WAL that is kept for it.
+    :param wal_status: PostgreSQL's word for its slot: reserved, extended, unreserved, lost; "" if there is none.
+    """
+
+    streaming: bool
+    lag_bytes: int
+    kept_bytes: int
+    wal_status: str
+
+
+def read_standby_names(connection: Connection) -> tuple[str, str]:
+    """Return the synchronous name in the configuration files, and the one in force in this session."""
+    [(configured, in_force)] = connection.execute(_NAMES, prepare=True).fetchall()
+    return configured, in_force
+
+
+def configured_standby_name(connection: Connection) -> str:
+    """Return the synchronous name that was set last, "" for asynchronous commits.
+
+    Read from the file: for some milliseconds after it was set, a session still shows the one before.
+    """
+    return read_standby_names(connection)[0]
+
+
+def set_standby_name(connection: Connection, standby: str) -> None:
+    """Set the synchronous name; "" releases every commit that waits.
+
+    It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.
+    """
+    configured, in_force = read_standby_names(connection)
+    if configured == in_force == standby:
+        return
+    if configured != standby or not configured:  # a syntax error hides the configured name
+        connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(sql.Literal(standby)))
+    connection.execute(b"SELECT pg_reload_conf()")
+    if standby == SUBSCRIPTION:
+        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's FlushControl listens
+
+
+def follower(connection: Connection, slot: str) -> Follower:
+    """Return how the peer follows.
+
+    :param slot: its slot here.
+    """
+    row = connection.execute(
+        b"""SELECT coalesce(r.state = 'streaming', false),
+                   coalesce(pg_current_wal_lsn() - s.confirmed_flush_lsn, 0)::bigint,
+                   coalesce(pg_current_wal_lsn() - s.restart_lsn, 0)::bigint, coalesce(s.wal_status, 'lost')
+            FROM pg_replication_slots s
+            LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid AND r.application_name = %s
+            WHERE s.slot_name = %s""",
+        (SUBSCRIPTION, slot),
+        prepare=True,
+    ).fetchone()
+    return Follower(*row) if row else Follower(False, 0, 0, "")
+
+
+class FlushControl:
+    """A thread that makes the apply worker flush each commit only while the peer's commits are synchronous.
+
+    A flushing worker is slower than four busy clients (2,600 against 3,000 transactions a second), and would never
+    catch up. Without flushing it is six times as fast. The change needs no restart of the worker.
+
+    On each new connection the thread first checks that neither database went back in time (hard case ``back_in_time``).
+    Commits become synchronous only after that check.
+
+    It also disables the subscriptions when a slot that they read from is lost: their workers would try forever, and
+    only a rejoin helps.
+
+    :param slots: names of those slots.
+    :param open_own: opens a connection to this gateway's database.
+    :param open_peer: opens one to the active gateway's.
+    :param peer_id: returns the active gateway's node id.
+    """
+
+    def __init__(
+        self,
+        open_own: Callable[[], Connection],
+        open_peer: Callable[[], Connection],
+        slots: Callable[[], list[str]],
+        peer_id: Callable[[], str],
+    ) -> None:
+        self._open_own = open_own
+        self._open_peer = open_peer
+        self._slots = slots
+        self._peer_id = peer_id
+        self._thread: threading.Thread | None = None
+        self._diverged = Trouble(log, "This gateway's data continues the active gateway's again")
+
+    def ensure_running(self, restart: bool = False) -> None:
+        """Start the thread unless it is running.
+
+        :param restart: replace a running thread, which may hang on a connection from before the peer's absence.
+        """
+        if restart or self._thread is None or not self._thread.is_alive():
+            self._thread = threading.Thread(target=self._run, name="flush control", daemon=True)
+            self._thread.start()
+
+    def _run(self) -> None:
+        try:
+            with (
+                failures(Sentence("The other gateway's commit mode cannot be read")),
+                self._open_own() as own,
+                self._open_peer() as peer,
+            ):
+                if self._may_follow(own, peer):
+                    self._follow_commit_mode(own, peer)
+        except ClusterError as error:
+            log.debug("%s", error.message)  # retried within a second
+
+    def _may_follow(self, own: Connection, peer: Connection) -> bool:
+        """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
+        timelines.begin(own)
+        streams = subscriptions.streams(own)
+        begun = timelines.has_incarnation(peer)
+        reasons = [
+            timelines.detect_older_publisher(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
+            for stream in streams
+        ]
+        peer_went_back = next(filter(None, reasons), "")
+        own_went_back = timelines.detect_older_follower(own, peer)
+        if peer_went_back:
+            self._diverged.failed(f"The active gateway went back in time: {peer_went_back}")
+        if own_went_back:
+            self._diverged.failed(f"This gateway went back in time: {own_went_back}")
+        if peer_went_back or own_went_back:
+            subscriptions.disable(own)
+            return False
+        if not begun:  # the peer's server has just started; its WAL may be inconclusive
+            return False
+        peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
+        return bool(streams)
+
+    def _follow_commit_mode(self, own: Connection, peer: Connection) -> None:
+        before = False
+        notified_at = -SLOW_POLL_INTERVAL_S
+
+        def notified(_: object) -> None:
+            nonlocal notified_at
+            notified_at = time.monotonic()
+
+        peer.add_notify_handler(notified)
+        peer.execute(sql.SQL("LISTEN {}").format(sql.Identifier(WAITS)))
+        while self._thread is threading.current_thread():
+            flushes = fetch_one(own, _FLUSHES.decode(), SUBSCRIPTION)
+            if flushes is None:
+                return
+            timelines.record_position(own, peer)
+            slots = self._slots()
+            waits, kept = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
+                False,
+                len(slots),
+            )
+            if kept < len(slots):
+                self._diverged.failed("The other gateway no longer has the changes that this gateway needs")
+                subscriptions.pause(own)
+                return
+            self._diverged.over()
+            # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.
+            if waits != flushes and (waits or not before):
+                flush_each_commit(own, waits)
+            before = waits
+            if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
+                time.sleep(FAST_POLL_INTERVAL_S)  # it is in force in a moment
+            else:
+                select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
+
+
+def flush_each_commit(own: Connection, on: bool) -> None:
+    """Let the apply worker flush each commit from its next transaction on, or none; flush what it has applied."""
+    with own.transaction():
+        own.execute(f"SET LOCAL synchronous_commit = {'local' if on else 'off'}".encode())
+        own.execute(
+            sql.SQL("ALTER SUBSCRIPTION {} SET (synchronous_commit = {})").format(
+                sql.Identifier(SUBSCRIPTION), sql.Literal("on" if on else "off")
+            )
+        )
+
+
+class WriteThrottle:
+    """Computes the delay per transaction that lets a lagging peer catch up during asynchronous commits.
+
+    The delay doubles while the lag is above the line to ``CATCH_UP_S``, and halves otherwise. A busy peer reports its
+    position up to half of ``wal_sender_timeout`` late, so the delay may be slightly too high.
+    """
+
+    def __init__(self) -> None:
+        self.ms = 0
+        self._written: int | None = None
+        self._first = self._low = 0
+        self._began: float | None = None
+        self._low_at = 0.0
+
+    def update(self, at: float, written: int, applied: int | None) -> int:
+        """Return by how much each transaction is to be slowed until the next update, ms.
+
+        :param at: monotonic time, s.
+        :param written: position of this gateway's log, bytes.
+        :param applied: up to where the peer has applied it; None: it is not to be waited for.
+        """
+        before = self._written
+        self._written = written
+        if applied is None or before is None or applied >= before:  # it has what was written at the last look
+            self._began = None
+            self.ms = 0
+            return 0
+        left = written - applied
+        if self._began is None:
+            self._began = at
+            self._first = left
+            self._low = left
+            self._low_at = at
+            return 0
+        if left < self._low:
+            self._low = left
+            self._low_at = at
+        if at - self._low_at > THROTTLE_TIMEOUT_S:
+            self.ms = 0
+        elif left > self._first * (1 - (at - self._began) / CATCH_UP_TARGET_S):
+            self.ms = min(max(1, self.ms * 2), MAX_DELAY_MS)
+        else:
+            self.ms //= 2
+        return self.ms
+
+
+class FollowerMonitor:
+    """Monitors the peer's replication on the active gateway, and throttles writers while it lags.
+
+    :param connection: returns the present thread's connection to this gateway's database.
+    :param setup: returns the set-up.
+    :param notice_name: told the synchronous name in force.
+    """
+
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        setup: Callable[[], ReplicatorConfig],
+        notice_name: Callable[[str], None],
+    ) -> None:
+        self._notice_name = notice_name
+        self._connection = connection
+        self._setup = setup
+        self._previous_lsn = "0/0"
+        self._throttle = WriteThrottle()
+        self._throttled_ms: int | None = None  #: the delay last set in the database
+
+    def poll(self) -> FollowerReport:
+        """Return the peer's replication state.
+
+        ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
+        writes up to the previous call. With asynchronous commits, applying them is enough, provided that the peer has
+        passed the check in :class:`FlushControl` and is not ahead of our WAL.
+        """
+        connection = self._connection()
+        setup = self._setup()
+        slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
+        replica = follower(connection, slot)
+        row = connection.execute(
+            _FOLLOWER_QUERY, (self._previous_lsn, FOLLOWS, self._previous_lsn, slot), prepare=True
+        ).fetchone()
+        seen_lsn, follows, joined, written, applied, standby = row or ("0/0", False, None, 0, None, "")
+        if row:
+            self._notice_name(standby)
+        # Commits may wait only once the peer's initial copy is recorded here. Otherwise this gateway would be
+        # overwritten after a crash, and its unreplicated writes would not be quarantined.
+        caught_up = bool(replica.streaming and follows and joined)
+        system = setup.peer.system if setup.peer is not None else ""
+        if replica.streaming and row and system and joined != system:
+            # Positions of another database's log mean nothing in this one's.
+            connection.execute(_JOINED, (system,), prepare=True)
+        self._previous_lsn = seen_lsn
+        brake_ms = self._apply_throttle(connection, written, applied if setup.synchronous else None)
+        return FollowerReport(
+            streaming=replica.streaming,
+            lag_bytes=replica.lag_bytes,
+            kept_bytes=replica.kept_bytes,
+            wal_status=replica.wal_status,
+            caught_up=caught_up,
+            filled=bool(row is None or joined),
+            brake_ms=brake_ms,
+        )
+
+    def _apply_throttle(self, connection: Connection, written: int, applied: int | None) -> int:
+        ms = self._throttle.update(time.monotonic(), written, applied)
+        if ms or ms != self._throttled_ms:
+            write_fence.throttle(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_LEASE_S)
+        if bool(ms) != bool(self._throttled_ms):
+            log.info("Writes are throttled until the other gateway has caught up" if ms else "Throttling has ended")
+        self._throttled_ms = ms
+        return ms

@@ -1,0 +1,45 @@
+"""Whether a gateway's database may serve, after it was upgraded, restored or created anew."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from ...core.i18n.sentence import Sentence
+from ...errors import Finding
+
+#: The file in the state directory that remembers the database.
+CENSUS_FILE = "database_census.json"
+
+
+class Condition(StrEnum):
+    """The state of the database. The values of :data:`UNPROVEN` are stored in it."""
+
+    SOUND = "sound"
+    UNAVAILABLE = "unavailable"  #: the agent cannot log in, or waits for the end of a restore
+    RESTORED = "restored"  #: it has moved with its rows, and the peer had all of them
+    RESTORED_AHEAD = "restored ahead"  #: it has moved with its rows, and the peer may lack some
+    LOST = "lost"  #: it has lost rows
+
+    def is_healthy(self, peer_lost_rows: bool) -> bool:
+        """Return whether the gateway counts as healthy. A restored database is better than one without its rows."""
+        return self is Condition.SOUND or (peer_lost_rows and self in RESTORED)
+
+
+RESTORED = (Condition.RESTORED, Condition.RESTORED_AHEAD)
+#: Conditions in which the database is not promoted. They stand in ``node.joined_system`` until a copy replaces them.
+UNPROVEN = (*RESTORED, Condition.LOST)
+ROWS_LOST = Finding(
+    "database_lost",
+    Sentence("The database was replaced and has lost shared rows. It accepts no writes until it has a copy of them."),
+    Sentence(
+        "Bring the other gateway online and end its maintenance. The rows are then copied automatically. If it has "
+        "lost them too, go back to the former database, or leave the cluster on both gateways and restore a backup."
+    ),
+)
+_WAS_RESTORED = Finding(
+    "database_restored",
+    Sentence("The database was upgraded or restored, and has not been resynced with the other gateway yet."),
+    Sentence("No action is needed. If the other gateway cannot take over, this one continues with its own rows."),
+    blocking=False,
+)
+FINDINGS = {Condition.LOST: ROWS_LOST, **dict.fromkeys(RESTORED, _WAS_RESTORED)}

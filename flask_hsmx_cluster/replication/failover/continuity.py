@@ -1,0 +1,303 @@
+"""Notices that the database is no longer the one that this gateway had, and keeps it from passing for that one.
+
+A major upgrade, a restore or a new ``initdb`` voids all slots, WAL positions and oids, and may have lost rows. The
+database cannot testify to that itself. So a *census* in the state directory has its fingerprint and names the shared
+tables that had rows.
+
+A replaced database is not promoted and counts as ill health, so the peer takes over and this gateway copies its rows.
+If the peer does not take over, a database that still has its rows continues. One that has lost rows never does.
+The peer then returns to a database that may lack some of its rows, and quarantines them.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from psycopg import sql
+from psycopg.errors import LockNotAvailable, UndefinedTable
+
+from ...core import values
+from ...core.decision.health import DATABASE_GRACE_S
+from ...core.i18n.sentence import Sentence
+from ...core.linux import file_io
+from ...core.linux.clock import boot_time_s
+from ...core.logs import Trouble
+from ...errors import cause_of
+from ..config import ReplicatorConfig
+from ..postgres import identity, owner_rights
+from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_one
+from ..prepare import row_counts, table_checks
+from ..storage import schema
+from . import commit_mode, subscriptions, write_fence
+from .condition import CENSUS_FILE, RESTORED, UNPROVEN, Condition
+from .sequences import Sequences
+
+log = logging.getLogger(__name__)
+#: How long an active gateway with a restored database waits for the peer to take over, s.
+TAKEOVER_TIMEOUT_S: Final = DATABASE_GRACE_S + 5
+_RESTORING: Final = """SELECT min(pid) FROM pg_stat_activity
+WHERE datname = current_database() AND application_name IN ('pg_restore', 'psql')
+    AND (state <> 'idle' OR state_change > now() - interval '2 s')"""
+_VOID_POSITIONS: Final = b"""
+UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL;
+DELETE FROM hsmx_cluster.life;
+DELETE FROM hsmx_cluster.paused;
+DELETE FROM hsmx_cluster.followed;
+DELETE FROM hsmx_cluster.dirty_key;
+DELETE FROM hsmx_cluster.publication_row;
+DELETE FROM hsmx_cluster.publication_gap
+"""
+_VOID_PEER_POSITIONS: Final = b"""
+UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL;
+UPDATE hsmx_cluster.life SET follower_lsn = '0/0';
+DELETE FROM hsmx_cluster.followed
+"""
+_INCARNATIONS: Final = b"SELECT incarnation FROM hsmx_cluster.incarnation"
+_SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
+
+
+@dataclass(frozen=True)
+class Census:
+    """What is remembered of the database.
+
+    :param tables_with_rows: the quoted names of the shared tables that had rows.
+    """
+
+    node_id: str
+    fingerprint: str
+    tables_with_rows: tuple[str, ...] = ()
+
+
+class Continuity:
+    """Ties a replicator process to one database. The next database gets a new process."""
+
+    def __init__(self) -> None:
+        self.replaced = False  #: the database has changed under this process
+        self._condition = Condition.SOUND
+        self._available = True
+        self._census: Census | None = None  # None until the database is known
+        self._stored: Census | None = None
+        self._waiting_since: float | None = None
+        self._trouble = Trouble(log, "The census of the database is stored again")
+
+    @property
+    def condition(self) -> Condition:
+        """The last known condition. Reading it never waits."""
+        return self._condition if self._available else Condition.UNAVAILABLE
+
+    def connect(self, dsn: str, name: str) -> Connection:
+        """Open a session.
+
+        :raises DatabaseFailure: that is refused, or the database is not the known one.
+        """
+        try:
+            connection = connect(dsn, name, quiet=True)
+        except DatabaseFailure:
+            self._available = False
+            raise
+        try:
+            self._require_same(connection)
+        except Exception:
+            connection.close()
+            raise
+        self._available = True
+        return connection
+
+    def _require_same(self, connection: Connection) -> None:
+        census = self._census
+        if census is not None and identity.fingerprint(connection) != census.fingerprint:
+            self.replaced = True
+            self._available = False
+            raise DatabaseFailure(
+                Sentence("The database has been replaced."), Sentence("The gateway retries automatically.")
+            )
+
+    # -- set-up -------------------------------------------------------------------------------------------------
+
+    def inspect(self, setup: ReplicatorConfig) -> None:
+        """Mark and reset a database that was replaced. Call this before anything can promote it.
+
+        :raises DatabaseFailure: it does not answer, or is still being restored.
+        """
+        if self._census is not None:
+            return
+        self._stored = _load(setup)
+        with self.connect(setup.dsn, "hsmx_cluster agent") as connection:
+            census = self._stored or Census(setup.node_id, identity.recorded_fingerprint(connection))
+            if census.fingerprint not in ("", identity.fingerprint(connection)):
+                self._available = False
+                if obstacle := _unfinished_restore(connection, setup):
+                    commit_mode.set_standby_name(connection, "")  # or its commits would wait for the peer for ever
+                    raise obstacle
+                _adopt(connection, setup, census)
+                self._available = True
+            if schema.installed(connection):
+                self.bind(connection, setup)
+
+    def bind(self, connection: Connection, setup: ReplicatorConfig) -> None:
+        """Accept only this database from now on. It has the cluster's schema."""
+        self._condition = _stored_condition(connection)
+        tables_with_rows = self._stored.tables_with_rows if self._stored else ()
+        self._store(setup, Census(setup.node_id, identity.fingerprint(connection), tables_with_rows))
+
+    def release(self) -> None:
+        """Forget the database, because this gateway leaves its cluster."""
+        self._census = None
+        self._condition = Condition.SOUND
+
+    # -- periodic work ------------------------------------------------------------------------------------------
+
+    def poll(self, connection: Connection) -> Condition:
+        """Return the present condition, which the end of a copy changes."""
+        self._available = not self.replaced
+        if self._condition is not Condition.SOUND:
+            self._condition = _stored_condition(connection)
+        return self.condition
+
+    def take_census(self, connection: Connection, setup: ReplicatorConfig) -> None:
+        """Remember which shared tables have rows. Incomplete data does not overwrite what is remembered."""
+        self._require_same(connection)
+        if self._census is None:
+            return
+        names = [sql.Identifier(table.schema, table.table).as_string(connection) for table in setup.scope.shared()]
+        with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
+            connection.execute("SET LOCAL lock_timeout = '5ms'")
+            tables_with_rows = row_counts.tables_with_rows(connection, names)
+            if _stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
+                self._store(setup, replace(self._census, tables_with_rows=tables_with_rows))
+
+    def _store(self, setup: ReplicatorConfig, census: Census) -> None:
+        self._census = census
+        if census == self._stored or not setup.state_dir:
+            return
+        try:
+            file_io.write(Path(setup.state_dir, CENSUS_FILE), json.dumps(values.write(census)))
+        except OSError as error:
+            self._trouble.failed(f"The census of the database cannot be stored: {cause_of(error)}")
+        else:
+            self._stored = census
+            self._trouble.over()
+
+    # -- the ways out -------------------------------------------------------------------------------------------
+
+    def continue_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
+        """On the active gateway: accept a restored database once the peer has had its time to take over."""
+        if self._condition not in RESTORED:
+            return
+        now = boot_time_s()
+        if self._waiting_since is None:
+            self._waiting_since = now
+        if now - self._waiting_since < TAKEOVER_TIMEOUT_S or self.poll(connection) not in RESTORED:
+            return
+        if _is_copying(connection):  # its rows are in the archive by now
+            return
+        log.warning("The other gateway has not taken over. This gateway continues with its restored database")
+        Sequences(connection, setup.scope).move(connection)
+        self._record_joined_system(connection, setup.peer.system if setup.peer else "")
+
+    def end_wait(self) -> None:
+        """This gateway is no longer active."""
+        self._waiting_since = None
+
+    def prepare_to_follow(self, connection: Connection, peer_system: str) -> None:
+        """Have a database that may be ahead compared rather than copied, so that its own writes are quarantined."""
+        if self._condition is Condition.RESTORED_AHEAD:
+            self._record_joined_system(connection, peer_system)
+
+    def _record_joined_system(self, connection: Connection, peer_system: str) -> None:
+        # With any value, a missing slot stays missing and shows the resync that changes were lost.
+        connection.execute(_SET_JOINED, (peer_system or "0",))
+        self._condition = Condition.SOUND
+
+
+def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
+    """Prepare a resync if the peer has taken over with a replaced database.
+
+    An initial copy would leave the rows that the peer lacks in the archive, where no alarm points. The resync
+    quarantines the writes in this gateway's slots. It also compares each table that the peer has not copied from here,
+    because the peer may have an older dump.
+    """
+    joined = fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node")
+    if joined in (None, peer_system, *UNPROVEN) or _is_copying(own):
+        return
+    if set(own.execute(_INCARNATIONS)).isdisjoint(peer.execute(_INCARNATIONS)):  # it is another cluster's database
+        return
+    log.info("The other gateway's database has been replaced. Rows that it lacks go to quarantine")
+    subscriptions.forget_subscriptions(own)
+    with own.transaction():
+        own.execute(_VOID_PEER_POSITIONS)
+        own.execute(_SET_JOINED, (peer_system,))
+
+
+def _load(setup: ReplicatorConfig) -> Census | None:
+    """Return this node's stored census."""
+    if not setup.state_dir:
+        return None
+    try:
+        census = values.read(Census, json.loads(Path(setup.state_dir, CENSUS_FILE).read_bytes()))
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError) as error:
+        log.warning("The census of the database cannot be read, and is taken anew: %s", cause_of(error))
+        return None
+    return census if census.node_id == setup.node_id else None
+
+
+def _unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> DatabaseFailure | None:
+    """Return why the database is still being filled. The cluster's objects would make a restore fail."""
+    if pid := fetch_one(connection, _RESTORING):
+        return DatabaseFailure(
+            Sentence("The database has been replaced, and session %(pid)s may still be restoring it.", pid=str(pid)),
+            Sentence("Wait for the restore to finish, or end that session."),
+        )
+    shares_tables = any(setup.scope.shared()) or any(pattern.kind != "local" for pattern in setup.scope.patterns)
+    if shares_tables and not any(table_checks.present_scope(connection, setup.scope).shared()):
+        return DatabaseFailure(
+            Sentence("The database has been replaced, and has none of the shared tables."),
+            Sentence("Run the firmware's migration (for example: flask db upgrade)."),
+        )
+    return None
+
+
+def _adopt(connection: Connection, setup: ReplicatorConfig, census: Census) -> None:
+    """Record a replaced database and its condition, and drop what referred to the former one. Can be repeated."""
+    condition = _assess_condition(connection, setup, census)
+    log.warning("The database is not the one that this gateway had. Its condition: %s", condition)
+    with connection.transaction():
+        if not schema.node_id(connection):  # restored without rows, the schema does not know its own version
+            schema.remove(connection)
+        schema.install(connection, setup.node_id, setup.peer_id)
+        identity.renew(connection)
+        write_fence.revoke(connection)
+        connection.execute(_VOID_POSITIONS)
+        connection.execute(_SET_JOINED, (condition.value if setup.peer else None,))
+    subscriptions.forget_subscriptions(connection)
+    subscriptions.drop_all_slots(connection)
+
+
+def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: Census) -> Condition:
+    if schema.node_id(connection) != setup.node_id or _is_copying(connection):
+        return Condition.LOST
+    owner_rights.install(connection)  # the dump may be an older version's
+    if emptied := set(census.tables_with_rows) - set(row_counts.tables_with_rows(connection, census.tables_with_rows)):
+        log.error("These shared tables have lost their rows: %s", ", ".join(sorted(emptied)))
+        return Condition.LOST
+    if (earlier := _stored_condition(connection)) is not Condition.SOUND:
+        return earlier
+    # The upgrade has kept the subscriptions of a passive gateway, and the commit mode of an active one.
+    peer_had_all = subscriptions.streams(connection) or commit_mode.configured_standby_name(connection)
+    return Condition.RESTORED if peer_had_all else Condition.RESTORED_AHEAD
+
+
+def _stored_condition(connection: Connection) -> Condition:
+    joined = fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node")
+    return Condition(joined) if joined in UNPROVEN else Condition.SOUND
+
+
+def _is_copying(connection: Connection) -> bool:
+    return bool(fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"))

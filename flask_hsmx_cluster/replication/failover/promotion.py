@@ -1,0 +1,281 @@
+"""Promotion and demotion of this gateway's database."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from weakref import WeakSet
+
+import psycopg
+
+from ...core.i18n.sentence import Sentence
+from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
+from ..scope.scope import Scope
+from . import commit_mode, subscriptions, write_fence
+from .commit_probe import COMMIT_PROBE
+from .condition import FINDINGS, UNPROVEN
+from .sequences import Sequences
+
+#: Polling interval, s.
+POLL_INTERVAL_S = 0.001
+#: Timeout for a terminated apply worker or session to exit, s.
+TERMINATE_TIMEOUT_S = 1.0
+
+#: A position before every other one.
+ZERO_LSN = "0/0"
+# A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
+# A term that ended before it was settled leaves its subscriptions. If nothing was applied since, the peer
+# still lacks that term's writes, so the slots must not skip them.
+_REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
+SET term = %s, fork_lsn = greatest(applied, reported), fork_bulk_lsn = greatest(bulk_applied, bulk_reported),
+    own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
+        AND own_lsn IS NOT NULL THEN own_lsn ELSE pg_current_wal_insert_lsn() END
+FROM (VALUES (%s::pg_lsn, %s::pg_lsn, %s::pg_lsn, %s::pg_lsn))
+    AS reached (applied, reported, bulk_applied, bulk_reported)
+WHERE term <> %s RETURNING own_lsn::text"""
+_REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
+#: By subscription: the applied position, and the position reported to the peer.
+_REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, false)::text, latest_end_lsn::text
+FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
+WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
+# The DO block hides ALTER from psycopg, which would discard all prepared statements.
+_DISABLE = b"""DO $$ DECLARE name text; BEGIN
+    PERFORM set_config('synchronous_commit', 'off', true);
+    FOR name IN SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+        WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
+    LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
+END $$"""
+#: Our apply workers that are in a transaction. (Their name in ``pg_stat_activity`` depends on PostgreSQL's version, and
+#: what it says of transactions on a setting.)
+_APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid
+JOIN pg_database d ON d.oid = s.subdbid
+WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
+AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
+_FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
+AND datname = current_database()"""
+_OBSTACLES = b"SELECT bool_or(copying), min(joined_system), EXISTS (" + _FOLLOWING + b") FROM hsmx_cluster.node"
+_WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
+AND datname = current_database() AND pid <> pg_backend_pid() AND application_name <> '{COMMIT_PROBE}'""".encode()
+_MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
+ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
+RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
+#: By slot: the position that the peer has confirmed, and the one that it has applied. With asynchronous commits it
+#: applies first and flushes later.
+#: The statement has no parameters, so PostgreSQL plans it only once.
+_CONFIRMED = b"""SELECT slot_name::text, coalesce(CASE WHEN current_setting('synchronous_standby_names') = ''
+    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint,
+    coalesce(r.write_lsn - '0/0', 0)::bigint
+FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid"""
+#: Connections whose catalog caches are ready for a promotion.
+_warm: WeakSet[Connection] = WeakSet()
+
+
+@dataclass(frozen=True)
+class Fork:
+    """Where this gateway's data diverged from the peer's.
+
+    :param lsn: last position of the peer's WAL that was applied here, as text; "0/0" if nothing ever was.
+    :param own_lsn: position of this gateway's own WAL then: what comes after it is new to the peer.
+    """
+
+    term: int
+    lsn: str
+    bulk_lsn: str
+    own_lsn: str = "0/0"
+
+
+def promote(
+    connection: Connection, sequences: Sequences, term: int, until_s: float, known: Mapping[str, str] | None = None
+) -> Fork:
+    """Make the database writable, whatever the peer's state.
+
+    Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
+    another transaction. :func:`complete_promotion` does the rest, off the critical path.
+
+    :param until_s: boot time at which the lease ends, s.
+    :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
+        only transactions since the initial copy.
+    """
+    with failures(Sentence("The database cannot be made writable")):
+        [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
+        if copying:
+            raise DatabaseFailure(
+                Sentence(
+                    "The initial copy from the other gateway did not finish, so this gateway's data is incomplete."
+                ),
+                Sentence(
+                    "Bring the other gateway back online, or leave the cluster on this gateway. "
+                    "Its previous data was archived."
+                ),
+            )
+        if joined in UNPROVEN:
+            finding = FINDINGS[joined]
+            raise DatabaseFailure(finding.text, finding.remedy)
+        if following:
+            end_following(connection)
+        reported = {
+            **(known or {}),
+            **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
+        }
+        connection.execute(_DISABLE)
+        # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
+        # would cost 10 ms, or 1 s if the peer is frozen.
+        end_sessions(connection, _APPLYING)
+        applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
+        main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
+        with connection.transaction():
+            # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
+            connection.execute(b"SET LOCAL synchronous_commit = off", prepare=True)
+            row = None
+            if applied:
+                reached = (main, reported.get(SUBSCRIPTION), bulk, reported.get(SUBSCRIPTION_BULK))
+                row = connection.execute(_REMEMBER_FORK, (term, *reached, term), prepare=True).fetchone()
+                sequences.move(connection)
+            if row is None:
+                row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
+        write_fence.grant(connection, term, until_s)
+        return Fork(term, main, bulk, row[0] if row else ZERO_LSN)
+
+
+def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
+    rows = connection.execute(_REACHED, prepare=True).fetchall()
+    return [(name, applied or ZERO_LSN, reported or ZERO_LSN) for name, applied, reported in rows]
+
+
+def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
+    """After a promotion: let the fork slots begin where this term began, and forget the subscriptions.
+
+    Until then a rejoin must not begin. Idempotent.
+
+    :return: False if this gateway was not promoted yet: with the subscriptions their positions would be forgotten.
+    """
+    with failures(Sentence("The database cannot complete the failover")):
+        if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
+            return False
+        own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
+        if own_lsn and peer_id:
+            if fetch_one(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
+                # The promotion was not flushed, and slots cannot advance past the flushed position.
+                connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
+            subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
+        if subscriptions.streams(connection):
+            subscriptions.forget_incomplete(connection)
+        subscriptions.forget_subscriptions(connection)
+        return True
+
+
+def warm_up(connection: Connection, sequences: Sequences) -> None:
+    """Prepare a promotion's statements and keep the sequences ahead. Runs every second on the promoting connection."""
+    with failures(Sentence("The database cannot be prepared for a failover")):
+        for statement in (_OBSTACLES, _REACHED, _APPLYING):
+            connection.execute(statement, prepare=True)
+        sequences.keep_ahead(connection)
+        if connection not in _warm:  # EXPLAIN plans these writes without executing them
+            _warm.add(connection)
+            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
+            connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
+
+
+def end_following(connection: Connection) -> None:
+    """Terminate the sessions of an initial copy, a rejoin or a check. They change rows and subscriptions."""
+    end_sessions(connection, _FOLLOWING)
+
+
+def end_sessions(connection: Connection, sessions: bytes) -> None:
+    """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
+    deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+    while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
+        if time.monotonic() > deadline:
+            raise DatabaseFailure(
+                Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
+            )
+        connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
+        time.sleep(POLL_INTERVAL_S)
+
+
+def demote(connection: Connection, timeout_s: float) -> bool:
+    """Do :func:`end_writes`, and then let no commit wait any more."""
+    orderly = end_writes(connection, timeout_s)
+    with failures(Sentence("The database cannot be made read-only")):
+        commit_mode.set_standby_name(connection, "")
+    return orderly
+
+
+def end_writes(connection: Connection, timeout_s: float) -> bool:
+    """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
+
+    Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name may be cleared only
+    afterwards, because that reports success to waiting commits (hard case ``demotion``).
+
+    :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
+    """
+    with failures(Sentence("The database cannot be made read-only")):
+        write_fence.revoke(connection)
+        orderly = _wait_for_writers(connection, timeout_s)
+        if not orderly and commit_mode.configured_standby_name(connection):
+            with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
+                commit_mode.set_standby_name(connection, NOBODY)
+        deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+        while not _wait_for_writers(connection, 0):
+            connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
+            if time.monotonic() > deadline:
+                raise DatabaseFailure(
+                    Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
+                )
+            time.sleep(POLL_INTERVAL_S)
+        return orderly
+
+
+def drain_writes(connection: Connection, timeout_s: float) -> bool:
+    """Refuse writes for a handover; False if a transaction did not end in time, and this gateway was demoted at once.
+
+    If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
+    """
+    with failures(Sentence("The database cannot be made read-only")):
+        write_fence.revoke(connection)
+        orderly = _wait_for_writers(connection, timeout_s)
+        if not orderly:
+            demote(connection, 0)
+        return orderly
+
+
+def warm_up_handover(connection: Connection) -> None:
+    """Keep prepared the queries that a handover runs while writes are refused. Runs with each renewal."""
+    for statement in (_WRITERS, _CONFIRMED):
+        connection.execute(statement, prepare=True)
+
+
+def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
+    """Wait until the peer has everything that was written here; False if not in that time.
+
+    :param bulk_slot: also wait until the peer has applied this stream.
+    """
+    # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
+    # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
+    [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
+    deadline = time.monotonic() + timeout_s
+    while not _has_passed(connection, position, slot, bulk_slot):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True
+
+
+def _has_passed(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
+    rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
+    confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
+    applying = {name for name, _, applied_lsn in rows if applied_lsn > position}
+    return slot in confirming and (bulk_slot is None or bulk_slot in applying)
+
+
+def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
+    deadline = time.monotonic() + timeout_s
+    while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True

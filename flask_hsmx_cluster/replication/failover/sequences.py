@@ -1,0 +1,410 @@
+"""Advances sequences at a takeover. They are not replicated, and no number may be used twice.
+
+The active gateway writes its sequence positions to a replicated table every second, and the passive gateway stays ahead
+of them. Numbers drawn since then are found in the column's index. If the column hides them, as a text does, a trigger
+records the position with the rows.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Final
+
+from psycopg import InternalError, ProgrammingError, sql
+from psycopg.errors import LockNotAvailable
+from psycopg.rows import TupleRow
+
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, SharedTable
+from ..postgres.connections import Connection
+from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
+from ..postgres.row_sql import listed
+from ..scope.scope import Scope
+
+#: Numbers skipped, so that those of lost or quarantined rows are not reused.
+SAFETY_MARGIN: Final = 1000
+#: Numbers skipped if another session has locked a table.
+LOCKED_TABLE_MARGIN: Final = 100_000
+#: At most one in this many remaining numbers is skipped: if the rows show the last number, and if they do not.
+_ONE_IN_VISIBLE = 1000
+_ONE_IN_HIDDEN = 50
+#: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
+#: fits, and whether an index begins with it. The last field changes with the rights on either.
+_ALL: Final = rb"""
+SELECT s.seqrelid, n.nspname::text, c.relname::text, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcycle,
+    tn.nspname::text, t.relname::text, a.attname::text,
+    CASE WHEN a.attidentity <> '' OR e.adbin::text !~ '\{(?!FUNCEXPR|CONST|COERCETODOMAIN|RELABELTYPE)'
+    AND NOT EXISTS (
+        SELECT FROM regexp_matches(e.adbin::text, 'funcid (\d+)', 'g') AS called
+        WHERE called[1]::oid <> 'nextval'::regproc AND called[1]::oid NOT IN (SELECT castfunc FROM pg_cast))
+    THEN CASE coalesce(nullif(y.typbasetype, 0), y.oid)
+        WHEN 'int2'::regtype THEN 32767 WHEN 'int4'::regtype THEN 2147483647
+        WHEN 'int8'::regtype THEN 9223372036854775807
+        WHEN 'numeric'::regtype THEN CASE a.atttypmod WHEN -1 THEN 9223372036854775807
+            ELSE 10::numeric ^ (((a.atttypmod - 4) >> 16) - ((a.atttypmod - 4) & 1023)) - 1 END END END,
+    EXISTS (SELECT FROM pg_index i WHERE i.indrelid = t.oid AND i.indkey[0] = a.attnum AND i.indpred IS NULL
+            AND pg_index_column_has_property(i.indexrelid, 1, 'orderable')),
+    t.oid, concat(c.relowner, c.relacl, n.nspacl, t.relowner, t.relacl, t.relrowsecurity, t.relforcerowsecurity)
+FROM pg_sequence s JOIN pg_class c ON c.oid = s.seqrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+LEFT JOIN LATERAL (
+    SELECT refobjid, refobjsubid FROM pg_depend WHERE (classid, objid) = ('pg_class'::regclass, s.seqrelid)
+        AND refclassid = 'pg_class'::regclass AND deptype IN ('a', 'i')
+    UNION
+    SELECT adrelid, adnum FROM pg_depend JOIN pg_attrdef d ON (classid, objid) = ('pg_attrdef'::regclass, d.oid)
+    JOIN pg_class p ON p.oid = adrelid AND NOT p.relispartition
+    WHERE (refclassid, refobjid) = ('pg_class'::regclass, s.seqrelid)) AS fed (relid, attnum) ON true
+LEFT JOIN pg_class t ON t.oid = fed.relid LEFT JOIN pg_namespace tn ON tn.oid = t.relnamespace
+LEFT JOIN pg_attribute a ON (a.attrelid, a.attnum) = (fed.relid, fed.attnum) LEFT JOIN pg_type y ON y.oid = a.atttypid
+LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
+WHERE n.nspname <> %s AND c.relpersistence <> 't'
+ORDER BY s.seqrelid, t.oid, a.attnum
+"""
+#: The trigger appends a newline and a WAL position to the name, so that transactions never contend for a row.
+_REPORT: Final = r"""
+WITH outdated AS (DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0)
+INSERT INTO hsmx_cluster.sequence_position (name, last_value)
+SELECT name, now.last_value FROM unnest({}::text[], {}) AS now (name, last_value)
+LEFT JOIN hsmx_cluster.sequence_position AS known USING (name)
+WHERE now.last_value IS NOT NULL AND now.last_value IS DISTINCT FROM known.last_value
+ON CONFLICT (name) DO UPDATE SET last_value = excluded.last_value
+"""
+_POSITION: Final = """(SELECT CASE WHEN is_called THEN last_value
+    WHEN abs(last_value::numeric - {step}) < 9e18 THEN last_value - {step} END FROM {})"""
+_REPORTED: Final = rb"""
+SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_position ORDER BY name COLLATE "C"
+"""
+_MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
+_TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
+#: The source of the functions that triggers and defaults call. Each may use the sequences that it names.
+_CALLED: Final = rb"""
+SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), ' ', arguments)) FROM (
+    SELECT tgrelid, tgfoid, replace(encode(tgargs, 'escape'), '\000', ' ') FROM pg_trigger
+    WHERE NOT tgisinternal AND tgname !~ '^hsmx_cluster'
+    UNION
+    SELECT adrelid, refobjid, pg_get_expr(adbin, 0) FROM pg_attrdef d
+    JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum) AND attgenerated = ''
+    JOIN pg_depend ON (classid, objid, refclassid) = ('pg_attrdef'::regclass, d.oid, 'pg_proc'::regclass)
+) AS called (relid, function, arguments) JOIN pg_proc p ON p.oid = function GROUP BY 2
+"""
+
+
+@dataclass(frozen=True)
+class Numbering:
+    """How a sequence counts.
+
+    :param least: with ``most``, the numbers that both the sequence and its columns allow.
+    :param visible: indexes show the last number that is in use.
+    :param all_shared: no row of this gateway's own has one of its numbers.
+    """
+
+    start: int
+    step: int
+    least: int
+    most: int
+    cycles: bool = False
+    visible: bool = True
+    all_shared: bool = True
+
+    @property
+    def end(self) -> int:
+        """The number towards which it counts."""
+        return self.most if self.step > 0 else self.least
+
+    @property
+    def slack(self) -> int:
+        """By how much the position that the peer knows may lag. The margin covers it."""
+        plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
+        return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
+
+    def target(self, own: int | None, used: int | None, reported: Sequence[int], leap: bool = False) -> int | None:
+        """Return the value to set the sequence to; None if it needs no change.
+
+        :param own: its last value on this gateway.
+        :param used: the last number in the rows.
+        :param reported: the peer's positions: the newest last.
+        :param leap: the rows could not be read.
+        """
+        before = self.start - self.step
+        if self.cycles:
+            return self._cycling_target(own, reported[-1] if reported else before if used is None else used)
+        known = [number for number in (*reported, used, own if leap else None) if number is not None]
+        last = (max if self.step > 0 else min)(known, default=before)
+        sure = self.visible and not leap
+        if sure and last == before and own is None:
+            return None
+        left = max(0, (self.end - last) // self.step)
+        margin = min(
+            LOCKED_TABLE_MARGIN if leap else SAFETY_MARGIN, left // (_ONE_IN_VISIBLE if sure else _ONE_IN_HIDDEN)
+        )
+        ahead = -1 if own is None else (own - last) // self.step
+        # The peer has restarted a sequence whose numbers are scarce.
+        restarted = bool(reported) and self.all_shared and margin < SAFETY_MARGIN and ahead > 2 * margin
+        if ahead * 2 >= margin and not restarted:
+            return None
+        target = max(self.least, min(self.most, last + margin * self.step))
+        return None if target == own else target
+
+    def _cycling_target(self, own: int | None, last: int) -> int | None:
+        """Return the target of a cycling sequence."""
+        first = self.least if self.step > 0 else self.most
+        size = (self.end - first) // self.step + 1
+        margin = min(SAFETY_MARGIN, size // _ONE_IN_HIDDEN)
+        farthest = margin if self.all_shared else size // 2  # this gateway may draw for rows of its own
+        if own is not None and margin <= (own - last) // self.step % size <= farthest:
+            return None
+        return first + ((last - first) // self.step + margin) % size * self.step
+
+
+@dataclass(frozen=True)
+class _Column:
+    """A column that a sequence feeds.
+
+    :param most: the largest number that fits; None if it holds something that is made of the number.
+    """
+
+    table: Name
+    name: str
+    most: int | None
+    indexed: bool
+    table_oid: int
+
+
+@dataclass(frozen=True)
+class _Sequence:
+    """One sequence of shared data."""
+
+    oid: int
+    name: Name
+    numbering: Numbering
+    columns: tuple[_Column, ...]
+
+    @property
+    def label(self) -> str:
+        return ".".join(self.name)
+
+    def position(self) -> sql.Composed:
+        """Return SQL for the last number that it has issued. After a restart, that is not its ``last_value``."""
+        return sql.SQL(_POSITION).format(sql.Identifier(*self.name), step=self.numbering.step)
+
+    def last_in(self, column: _Column) -> sql.Composed:
+        """Return SQL for the last of its numbers that a column holds. The very last is left out: it may be a mark."""
+        numbering = self.numbering
+        return sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5})").format(
+            sql.SQL("max" if numbering.step > 0 else "min"),
+            sql.Identifier(column.name),
+            sql.Identifier(*column.table),
+            numbering.least,
+            numbering.most,
+            numbering.end,
+        )
+
+
+@dataclass(frozen=True)
+class _Reading:
+    """A statement that selects an array of the sequences' last values, and then arrays of the numbers in their columns.
+
+    :param sequences: for each of those numbers, its sequence.
+    """
+
+    statement: bytes
+    sequences: tuple[_Sequence, ...]
+
+
+class Sequences:
+    """The sequences of shared data: all but those that feed local tables only.
+
+    :param connection: on which they are looked up now. The statement that reads them is planned once a connection.
+    """
+
+    def __init__(self, connection: Connection, scope: Scope) -> None:
+        self._scope = scope
+        self._rows = _read_catalog(connection)
+        self._all = list(_shared_sequences(self._rows, scope))
+        self._readings: dict[tuple[int, ...] | None, _Reading] = {}
+        self._report = b""
+
+    @property
+    def all_visible(self) -> bool:
+        """Whether the rows alone show how far each sequence has come."""
+        return all(sequence.numbering.visible for sequence in self._all)
+
+    def refreshed(self, connection: Connection) -> Sequences:
+        """Return them as they are now: a migration may have made, renamed or dropped some, or their columns."""
+        return self if self._rows == _read_catalog(connection) else Sequences(connection, self._scope)
+
+    def publish_positions(self, connection: Connection) -> None:
+        """On the active gateway: write the positions that have changed, for the peer."""
+        if self._all:
+            self._report = self._report or self._compose_report(connection)
+            with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
+                connection.execute(self._report, prepare=True)
+
+    def keep_ahead(self, connection: Connection) -> int:
+        """On the passive gateway, every second: move what is not far enough ahead; return how many were moved."""
+        with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
+            return self._move(connection)
+        return 0
+
+    def move(self, connection: Connection) -> int:
+        """Advance the sequences at a promotion. If another session has locked a table, all sequences leap instead."""
+        try:
+            return self._move_or_leap(connection)
+        except (ProgrammingError, InternalError):  # one is gone since they were looked up, or rights have changed
+            return Sequences(connection, self._scope)._move_or_leap(connection)
+
+    def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+        """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
+        hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
+        mentioned = {
+            (oid, sequence.oid)
+            for oids, text in connection.execute(_CALLED)
+            if "nextval" in text
+            for sequence in hidden
+            if sequence.name[1].lower() in text
+            for oid in oids
+        }
+        present = {oid: (name, bytes(args)) for oid, name, args in connection.execute(_TRIGGERS, (SEQUENCE_TRIGGER,))}
+        trigger = sql.Identifier(SEQUENCE_TRIGGER)
+        for table in tables:
+            given = [
+                f"{sequence.oid} {sequence.numbering.slack}"
+                for sequence in hidden
+                if (table.oid, sequence.oid) in mentioned or _feeds_table(sequence, table)
+            ]
+            for relation in table.relations if given else ():
+                if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
+                    yield sql.SQL(
+                        "CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
+                        "EXECUTE FUNCTION hsmx_cluster.tell_sequences({})"
+                    ).format(trigger, relation.identifier, listed(map(sql.Literal, given)))
+        for name, _ in present.values():
+            yield sql.SQL("DROP TRIGGER {} ON {}").format(trigger, sql.SQL(name))
+
+    def _move_or_leap(self, connection: Connection) -> int:
+        try:
+            with _without_waiting(connection):
+                return self._move(connection)
+        except LockNotAvailable:
+            with connection.transaction():
+                return self._move(connection, leap=True)
+
+    def _move(self, connection: Connection, leap: bool = False) -> int:
+        if not self._all:
+            return 0
+        reported: dict[str, list[int]] = defaultdict(list)
+        for name, value in connection.execute(_REPORTED, prepare=True).fetchall():
+            reported[name].append(value)
+        unreported = None if leap else tuple(sequence.oid for sequence in self._all if not reported[sequence.label])
+        if unreported not in self._readings:
+            self._readings[unreported] = self._compose_reading(connection, unreported)
+        reading = self._readings[unreported]
+        own, *by_role = connection.execute(reading.statement, prepare=True).fetchall()[0]
+        used: dict[int, list[int]] = defaultdict(list)
+        for sequence, number in zip(reading.sequences, chain(*by_role), strict=True):
+            if number is not None:
+                used[sequence.oid].append(number)
+        targets = {}
+        for sequence, own_value in zip(self._all, own, strict=True):
+            last = (max if sequence.numbering.step > 0 else min)(used[sequence.oid], default=None)
+            if (target := sequence.numbering.target(own_value, last, reported[sequence.label], leap)) is not None:
+                targets[sequence.oid] = target
+        if targets:
+            connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
+        return len(targets)
+
+    def _compose_report(self, connection: Connection) -> bytes:
+        """Return a statement in which the sequences' owners read them: a view may have taken a name meanwhile."""
+        unread = {sequence.oid: sequence for sequence in self._all}
+        labels: list[str] = []
+        arrays = []
+        for role, oids in owner_rights.group_by_reader(connection, unread).items():
+            of_role = [unread.pop(oid) for oid in sorted(oids)]
+            arrays.append(owner_rights.read_numbers(connection, role, (sequence.position() for sequence in of_role)))
+            labels += (sequence.label for sequence in of_role)
+        arrays.append(_last_values_sql(unread.values()))
+        labels += (sequence.label for sequence in unread.values())
+        return sql.SQL(_REPORT).format(labels, sql.SQL(" || ").join(arrays)).as_bytes(connection)
+
+    def _compose_reading(self, connection: Connection, unreported: Collection[int] | None) -> _Reading:
+        """Return a statement in which the tables' owners read them: the planner evaluates parts of index expressions.
+
+        :param unreported: the sequences whose columns are read even without an index. None: no column is read.
+        """
+        columns = [
+            (sequence, column)
+            for sequence in self._all
+            for column in sequence.columns
+            if unreported is not None and column.most is not None and (column.indexed or sequence.oid in unreported)
+        ]
+        arrays = [_last_values_sql(self._all)]
+        sequences: list[_Sequence] = []
+        for role, tables in owner_rights.group_by_reader(
+            connection, (column.table_oid for _, column in columns)
+        ).items():
+            of_role = [(sequence, column) for sequence, column in columns if column.table_oid in tables]
+            numbers = (sequence.last_in(column) for sequence, column in of_role)
+            arrays.append(owner_rights.read_numbers(connection, role, numbers))
+            sequences += (sequence for sequence, _ in of_role)
+        return _Reading(sql.SQL("SELECT {}").format(listed(arrays)).as_bytes(connection), tuple(sequences))
+
+
+@contextlib.contextmanager
+def _without_waiting(connection: Connection) -> Iterator[None]:
+    """A transaction that waits for no other session."""
+    with connection.transaction():
+        connection.execute(b"SET LOCAL lock_timeout = '5ms'")
+        yield
+
+
+def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:
+    values = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in sequences)
+    return sql.SQL("ARRAY[{}]::int8[]").format(values)
+
+
+def _read_catalog(connection: Connection) -> list[TupleRow]:
+    return connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
+
+
+def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Sequence]:
+    local = {(entry.schema, entry.table) for entry in scope.tables if entry.kind == "local"}
+    own = {(entry.schema, entry.table, name) for entry in scope.tables for name in entry.local}
+    whole = {(entry.schema, entry.table) for entry in scope.shared() if not entry.rows and not entry.columns}
+    declared = {name for entry in scope.shared() for name in entry.sequences}
+    fed: dict[TupleRow, list[_Column]] = defaultdict(list)
+    for *sequence, schema, table, column, maximum, indexed, table_oid, _rights in rows:
+        columns = fed[tuple(sequence)]
+        if column:
+            columns.append(_Column((schema, table), column, maximum and int(maximum), indexed, table_oid))
+    for (oid, schema, name, start, step, least, maximum, cycles), columns in fed.items():
+        by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
+        if columns and not by_model and all(col.table in local or (*col.table, col.name) in own for col in columns):
+            continue
+        fits = [column.most for column in columns if column.most is not None]
+        known = bool(columns) and not by_model
+        yield _Sequence(
+            oid,
+            (schema, name),
+            Numbering(
+                start,
+                step,
+                max([least, *(-limit - 1 for limit in fits)]),
+                min([maximum, *fits]),
+                cycles,
+                visible=known and not cycles and all(column.most is not None and column.indexed for column in columns),
+                all_shared=known and all(column.table in whole for column in columns),
+            ),
+            tuple(columns),
+        )
+
+
+def _feeds_table(sequence: _Sequence, table: SharedTable) -> bool:
+    declared = table.wanted.declared.sequences if table.wanted.declared else ()
+    return (
+        sequence.label in declared
+        or sequence.name[1] in declared
+        or any(column.table == (table.schema, table.name) for column in sequence.columns)
+    )

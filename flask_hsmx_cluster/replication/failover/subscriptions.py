@@ -1,0 +1,610 @@
+"""Publications, replication slots, subscriptions and their apply workers."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from typing import Final
+
+from psycopg import sql
+from psycopg.conninfo import conninfo_to_dict
+from psycopg.errors import ObjectInUse
+
+from ...core.i18n.sentence import Sentence
+from ..postgres import replica_identity, search_path
+from ..postgres.catalog import Name, SharedTable, shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one, table
+from ..postgres.names import (
+    APPLY_ROLE,
+    PUBLICATION,
+    PUBLICATION_BULK,
+    PUBLICATION_ROWS,
+    PUBLICATIONS,
+    PUBLISHED,
+    SCHEMA,
+    SUBSCRIPTION,
+    SUBSCRIPTION_BULK,
+    slot_name,
+)
+from ..postgres.row_sql import identifiers
+from ..prepare import table_checks
+from ..prepare.access import give_to_apply_role
+from ..scope.scope import Scope, TableScope
+from ..storage import event_triggers, long_values, publication_checks
+from ..storage.schema import let_owners_read
+from ..storage.schema import peer_id as recorded_peer_id
+from .sequences import Sequences
+
+log = logging.getLogger(__name__)
+
+#: The publications of each subscription.
+PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
+#: How long dropping one slot may take, s.
+DROP_SLOT_TIMEOUT_S = 5.0
+_ALL = "insert, update, delete, truncate"
+_WITHOUT_TRUNCATE = "insert, update, delete"
+_SLOT_USABLE = b"""
+SELECT coalesce(wal_status <> 'lost', true) AND confirmed_flush_lsn IS NOT NULL
+FROM pg_replication_slots WHERE slot_name = %s AND database = current_database()
+"""
+_CURRENT_OIDS = """
+SELECT n.nspname::text AS schema_name, c.relname::text AS table_name, c.oid AS here, p.there
+FROM unnest(%s::text[], %s::text[], %s::oid[]) AS p (schema_name, table_name, there)
+JOIN pg_namespace n ON n.nspname = p.schema_name JOIN pg_class c ON c.relnamespace = n.oid AND c.relname = p.table_name
+"""
+#: Subscribed tables whose initial copy is complete.
+_COMPLETE = """
+SELECT r.srrelid FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
+WHERE s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND r.srsubstate = 'r'
+"""
+_RECORD_FOLLOWED = f"""
+INSERT INTO hsmx_cluster.followed {_CURRENT_OIDS}
+ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = excluded.there
+"""
+_RECORD_REPLICATED = b"""
+INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cluster.publication_row
+JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
+ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = 0 WHERE followed.here <> excluded.here
+"""
+#: See ``distrust`` in :mod:`..storage.event_triggers`.
+_DISTRUSTED = b"""
+SELECT part::text FROM unnest(%s::oid[]) AS root, hsmx_cluster.tree(root) AS part
+WHERE NOT has_table_privilege(%s, part, 'SELECT')
+"""
+_FORGET_INCOMPLETE = f"DELETE FROM hsmx_cluster.followed WHERE here NOT IN ({_COMPLETE})"
+_MARK_RECREATED = f"""
+INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
+SELECT gen_random_uuid(), schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
+WHERE here IN ({_COMPLETE}) AND (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
+RETURNING table_name
+"""
+_UNCOPIED = f"""
+SELECT schema_name, table_name FROM ({_CURRENT_OIDS}) AS now
+WHERE here NOT IN ({_COMPLETE}) OR (here, there) NOT IN (SELECT here, there FROM hsmx_cluster.followed)
+"""
+_ALL_SUBSCRIPTIONS = """pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database()
+    AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
+# A promotion disables the subscriptions first, and then changes the term.
+_RECORD_PAUSED = f"""
+INSERT INTO hsmx_cluster.paused SELECT subname, s.oid, term FROM {_ALL_SUBSCRIPTIONS}, hsmx_cluster.node
+WHERE subenabled ON CONFLICT (name) DO UPDATE SET subscription = excluded.subscription, term = excluded.term
+"""
+_ONLY_FOLLOWED = f"""
+SELECT bool_and(subenabled OR s.oid IN (
+    SELECT subscription FROM hsmx_cluster.paused JOIN hsmx_cluster.node USING (term)))
+FROM {_ALL_SUBSCRIPTIONS}
+"""
+#: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
+LAUNCHER_TIMEOUT_S: Final = 5.0
+#: PostgreSQL restarts a terminated launcher after this time.
+LAUNCHER_RESTART_DELAY_S: Final = 5.0
+#: From this version on, start times are kept in shared memory, so restarting the launcher does not help.
+SHARED_START_TIMES_VERSION: Final = 160000
+_TERMINATE_LAUNCHER: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+WHERE backend_type = 'logical replication launcher'"""
+#: Errors at one position that count as a stall. Fewer may be lost connections.
+STALL_ERRORS: Final = 3
+#: Initial and maximum back-off between resyncs that do not resolve a stall.
+BACKOFF_S = 60.0
+MAX_BACKOFF_S = 900.0
+
+
+@dataclass(frozen=True)
+class Stream:
+    """The state of one subscription on the passive gateway.
+
+    :param origin_lsn: end of the publisher's last transaction that is applied and durable here.
+    :param reported_lsn: the position confirmed to the publisher; ahead of ``origin_lsn`` while that is idle. "0/0"
+        without a worker.
+    :param error_count: worker errors since the statistics were reset.
+    :param apply_errors: the same without table synchronisation errors.
+    :param altered: somebody has given it other publications or another slot, so it may have missed rows.
+    :param blocked_by: the process whose lock its worker waits for.
+    """
+
+    name: str
+    enabled: bool
+    worker_pid: int | None
+    origin_lsn: str
+    reported_lsn: str
+    error_count: int
+    apply_errors: int = 0
+    altered: bool = False
+    blocked_by: int | None = None
+
+
+def publish(connection: Connection, scope: Scope) -> None:
+    """Recreate the publications for a scope. If somebody had changed one, drop the slot that has missed rows.
+
+    :raises DatabaseFailure: a table is missing.
+    """
+    shared = list(scope.shared())
+    whole = [entry for entry in shared if entry.kind == "shared" and not entry.rows]
+    some = [entry for entry in shared if entry.kind == "shared" and entry.rows]
+    bulk = [entry for entry in shared if entry.kind == "bulk"]
+    ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
+    with failures(Sentence("The shared tables cannot be published")), connection.transaction():
+        for statement in pending_statements(connection, scope):
+            connection.execute(statement)
+        publication_checks.mark_gaps(connection)
+        # A row written while the publications are missing would block the slot permanently.
+        unpublish(connection)
+        _create(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
+        _create(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
+        _create(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
+        publication_checks.record(connection)
+        event_triggers.record_local_columns(connection, scope)
+        let_owners_read(connection)
+    _drop_incomplete_slots(connection)
+
+
+def _drop_incomplete_slots(connection: Connection) -> None:
+    """Drop the slots of publications that were altered. A peer of any version resyncs after a lost slot."""
+    with failures(Sentence("A replication slot cannot be dropped")):
+        if not (gaps := publication_checks.publications_with_gaps(connection)):
+            return
+        log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
+        for subscription, publications in PUBLICATIONS_OF.items():
+            if set(publications) & set(gaps):
+                _drop_slot(connection, slot_of(subscription, recorded_peer_id(connection)))
+        publication_checks.clear_gaps(connection)
+
+
+def pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    """Return the statements that the shared tables still need to be replicated."""
+    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
+    return [
+        *replica_identity.correction_statements(connection, tables),
+        *search_path.pin_statements(connection, tables),
+        *long_values.trigger_statements(connection, tables),
+        *Sequences(connection, scope).changes(connection, tables),
+    ]
+
+
+def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
+    statement = sql.SQL("CREATE PUBLICATION {} {} {} WITH (publish = {}, publish_via_partition_root = true)").format(
+        sql.Identifier(name),
+        sql.SQL("FOR TABLE" if parts else ""),
+        sql.SQL(", ").join(parts),
+        sql.Literal(publish),
+    )
+    connection.execute(statement)
+
+
+def _published_tables_sql(scope: TableScope) -> sql.Composed:
+    columns = sql.SQL(" ({})").format(identifiers(scope.columns))
+    return sql.Composed(
+        [
+            sql.SQL("ONLY "),  # a table that inherits from it has a scope of its own
+            table(scope.schema, scope.table),
+            columns if scope.columns else sql.SQL(""),
+            # The condition is the developer's, who could run any SQL in this database anyway.
+            sql.SQL(f" WHERE ({scope.rows})" if scope.rows else ""),
+        ]
+    )
+
+
+def unpublish(connection: Connection) -> None:
+    """Drop our publications."""
+    for name in PUBLICATIONS:
+        connection.execute(sql.SQL("DROP PUBLICATION IF EXISTS {}").format(sql.Identifier(name)))
+
+
+def has_bulk(scope: Scope) -> bool:
+    """Return whether the scope needs the bulk subscription."""
+    return any(table.kind == "bulk" for table in (*scope.tables, *scope.patterns))
+
+
+def subscriptions(scope: Scope) -> tuple[str, ...]:
+    """Return the names of the subscriptions that this scope needs."""
+    return (SUBSCRIPTION, SUBSCRIPTION_BULK) if has_bulk(scope) else (SUBSCRIPTION,)
+
+
+def slot_of(subscription: str, consumer: str) -> str:
+    """Return the slot from which a gateway's subscription reads, on the other gateway."""
+    return slot_name(consumer, bulk=subscription == SUBSCRIPTION_BULK)
+
+
+# Slots -------------------------------------------------------------------------------------------------------------
+
+
+def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+    """Create the peer's slots. This waits for all open write transactions: never call it during promotion."""
+    with failures(Sentence("A replication slot cannot be created")):
+        for subscription in subscriptions(scope):
+            slot = slot_of(subscription, peer_id)
+            if not fetch_one(connection, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = %s", slot):
+                connection.execute("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", (slot,))
+
+
+def make_first_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+    """Create the slots for a peer that shares no data yet. Later, a missing slot must show that changes were lost."""
+    if not fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node"):
+        make_slots(connection, scope, peer_id)
+
+
+def lost(connection: Connection, slot: str) -> bool:
+    """Return whether a slot is missing or unusable."""
+    row = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
+    return row is None or not row[0]
+
+
+def remake_slot(connection: Connection, slot: str) -> None:
+    """Recreate a slot at the current WAL position, discarding its backlog."""
+    connection.execute(
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s", (slot,)
+    )
+    connection.execute("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", (slot,))
+
+
+def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+    """On the passive gateway, recreate fork slots that were dropped, or invalidated by a large initial copy.
+
+    No change is lost, since all data came from the peer.
+    """
+    with failures(Sentence("A lost replication slot cannot be replaced")):
+        for slot in (slot_of(name, peer_id) for name in subscriptions(scope)):
+            if lost(connection, slot):
+                remake_slot(connection, slot)
+
+
+def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str = "") -> None:
+    """Advance the fork slots. Earlier changes are never sent to the peer.
+
+    :param upto: a local LSN; the current one if empty.
+    """
+    # A flush position at an 8 kB page boundary may be inside a record. Advancing to it could block for many seconds, so
+    # leave it to the next call.
+    connection.execute(
+        b"""SELECT pg_replication_slot_advance(slot_name, least(target, pg_current_wal_flush_lsn()))
+            FROM (SELECT slot_name, confirmed_flush_lsn, active, coalesce(nullif(%s, '')::pg_lsn,
+                         pg_current_wal_flush_lsn()) AS target FROM pg_replication_slots) AS slot
+            WHERE slot_name = ANY(%s) AND NOT active AND confirmed_flush_lsn < target
+            AND (target < pg_current_wal_flush_lsn() OR mod(pg_current_wal_flush_lsn() - '0/0', 8192) <> 0)""",
+        (upto, [slot_of(name, peer_id) for name in subscriptions(scope)]),
+        prepare=True,
+    )
+
+
+def drop_all_slots(connection: Connection) -> None:
+    """Drop all the cluster's slots, terminating their readers.
+
+    :raises DatabaseFailure: a reader does not exit or keeps reconnecting.
+    """
+    with failures(Sentence("A replication slot cannot be dropped")):
+        for (name,) in connection.execute(
+            "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() AND slot_name ~ '^hsmx_'"
+        ).fetchall():
+            _drop_slot(connection, name)
+
+
+def _drop_slot(connection: Connection, name: str) -> None:
+    deadline = time.monotonic() + DROP_SLOT_TIMEOUT_S
+    while True:
+        connection.execute(
+            "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = %s AND active", (name,)
+        )
+        try:
+            connection.execute(
+                "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s", (name,)
+            )
+        except ObjectInUse:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.002)  # long enough for a reader to exit, too short for a new one to log in
+        else:
+            return
+
+
+# Subscriptions -----------------------------------------------------------------------------------------------------
+
+
+def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, *, enabled: bool = True) -> None:
+    """Subscribe to the peer, using its existing slots.
+
+    :param conninfo: libpq's connection string to the other gateway, sync link first, backup second.
+    :param enabled: False: the subscriptions are there, but do not stream yet.
+    :raises DatabaseFailure: it cannot be reached, refuses us, or has no such slot.
+    """
+    # From PostgreSQL 16 on rows are applied with the rights of each table's owner, unless told otherwise.
+    as_owner = ", run_as_owner = true" if connection.info.server_version >= 160000 else ""
+    with failures(Sentence("The subscription to the other gateway cannot be created")), connection.transaction():
+        for name in subscriptions(scope):
+            connection.execute(
+                sql.SQL(
+                    "CREATE SUBSCRIPTION {} CONNECTION {} PUBLICATION {} WITH (create_slot = false, slot_name = {}, "
+                    # 'off', the default, makes each synchronous commit of the other gateway wait 200 to 600 ms.
+                    # One worker applies. PostgreSQL 18 would use several, and a promotion would wait for each of them.
+                    f"copy_data = false, enabled = {{}}, synchronous_commit = {{}}, streaming = off{as_owner})"
+                ).format(
+                    sql.Identifier(name),
+                    sql.Literal(conninfo),
+                    identifiers(PUBLICATIONS_OF[name]),
+                    sql.Identifier(slot_of(name, own_id)),
+                    sql.Literal(enabled),
+                    sql.Literal("on" if name == SUBSCRIPTION else "off"),
+                )
+            )
+            give_to_apply_role(connection, name)
+
+
+def advance_origin(connection: Connection, subscription: str, position: str) -> None:
+    """Advance a disabled subscription's origin to a position; never move it back.
+
+    Otherwise its progress is unknown until the first change arrives, and an earlier promotion would have no fork
+    position.
+    """
+    connection.execute(
+        "SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM pg_subscription WHERE subname = %s "
+        "AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()) "
+        "AND coalesce(pg_replication_origin_progress('pg_' || oid, true), '0/0') < %s::pg_lsn AND NOT subenabled",
+        (position, subscription, position),
+    )
+
+
+def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
+    """Set the subscriptions' connection string. Return those that changed; their workers reconnect."""
+    changed = []
+    with failures(Sentence("The subscription cannot be switched to another link")):
+        for name, present in connection.execute(
+            b"""SELECT subname, subconninfo FROM pg_subscription WHERE subname = ANY(%s)
+                AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
+            (list(PUBLICATIONS_OF),),
+            prepare=True,
+        ).fetchall():
+            if conninfo_to_dict(present) != conninfo_to_dict(conninfo):
+                change = sql.SQL("ALTER SUBSCRIPTION {} CONNECTION {}")
+                connection.execute(change.format(sql.Identifier(name), sql.Literal(conninfo)))
+                changed.append(name)
+    return changed
+
+
+def streams(connection: Connection) -> list[Stream]:
+    """Return the state of the existing subscriptions."""
+    rows = connection.execute(
+        b"""SELECT s.subname, s.subenabled, w.pid, pg_replication_origin_progress('pg_' || s.oid, true)::text,
+                   w.latest_end_lsn::text,
+                   coalesce(e.apply_error_count + e.sync_error_count, 0), coalesce(e.apply_error_count, 0),
+                   s.subpublications, coalesce(s.subslotname::text, ''), (pg_blocking_pids(w.pid))[1]
+            FROM pg_subscription s
+            LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
+            LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
+            WHERE s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+              AND s.subname = ANY(%s)""",
+        (list(PUBLICATIONS_OF),),
+        prepare=True,
+    ).fetchall()
+    return [
+        Stream(
+            name,
+            enabled,
+            pid,
+            origin or "0/0",
+            reported or "0/0",
+            errors,
+            apply_errors,
+            altered=set(publications) != set(PUBLICATIONS_OF[name]) or not _is_slot_of(name, slot),
+            blocked_by=blocker,
+        )
+        for name, enabled, pid, origin, reported, errors, apply_errors, publications, slot, blocker in rows
+    ]
+
+
+def _is_slot_of(subscription: str, slot: str) -> bool:
+    consumer = slot.removeprefix("hsmx_")
+    return slot == slot_of(subscription, consumer)
+
+
+def subscribed_tables(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
+    """Return the tables that a subscription follows, and for each whether PostgreSQL has copied its rows."""
+    rows = connection.execute(
+        b"""SELECT n.nspname::text, c.relname::text, r.srsubstate IN ('s', 'r')
+            FROM pg_subscription_rel r JOIN pg_subscription s ON s.oid = r.srsubid
+            JOIN pg_class c ON c.oid = r.srrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+            WHERE s.subname = %s AND s.subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
+        (subscription,),
+    )
+    return {(schema, name): copied for schema, name, copied in rows}
+
+
+def disable(connection: Connection) -> None:
+    """Disable the cluster's subscriptions."""
+    with failures(Sentence("A subscription cannot be disabled")):
+        for stream in streams(connection):
+            connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
+
+
+def pause(connection: Connection) -> None:
+    """Disable the subscriptions until a rejoin, and record that no promotion did so."""
+    connection.execute(_RECORD_PAUSED.encode())
+    disable(connection)
+
+
+def was_only_passive(connection: Connection) -> bool:
+    """Return whether this gateway has not been promoted since it last followed every stream."""
+    return bool(fetch_one(connection, _ONLY_FOLLOWED))
+
+
+def forget_subscriptions(connection: Connection) -> None:
+    """Drop the subscriptions without contacting the peer, whose slots remain.
+
+    One transaction is used, because a subscription left without a slot can be neither enabled nor recreated.
+    """
+    with failures(Sentence("A subscription cannot be dropped")), connection.transaction():
+        for stream in streams(connection):
+            name = sql.Identifier(stream.name)
+            for statement in (
+                "ALTER SUBSCRIPTION {} DISABLE",
+                "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
+                "DROP SUBSCRIPTION {}",
+            ):
+                connection.execute(sql.SQL(statement).format(name))
+
+
+# Followed tables ---------------------------------------------------------------------------------------------------
+
+
+def record_followed(own: Connection, published: Iterable[SharedTable]) -> None:
+    """Record the oids of tables that are in sync on both gateways, apart from replication lag.
+
+    Subscriptions match tables by name, but a migration may recreate a table. Rows written to it before it is published
+    again reach no slot, even with synchronous commit. The oids reveal this.
+
+    :param published: must be read before copying or comparing, so that a table recreated meanwhile is found next time.
+    """
+    own.execute(_RECORD_FOLLOWED.encode(), _as_name_arrays(published))
+    grant_apply_reads(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
+
+
+def grant_apply_reads(own: Connection, tables: Iterable[int]) -> None:
+    """Let the apply role read these tables again, because they are in sync or are being replaced by it."""
+    for (name,) in own.execute(_DISTRUSTED, (list(tables), APPLY_ROLE)).fetchall():
+        own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
+
+
+def forget_incomplete(own: Connection) -> None:
+    """On promotion, forget the tables that are not subscribed or not completely copied."""
+    own.execute(_FORGET_INCOMPLETE.encode())
+
+
+def mark_recreated(own: Connection, published: Iterable[SharedTable]) -> list[str]:
+    """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
+    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _as_name_arrays(published))]
+
+
+def never_followed_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
+    """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
+    query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
+    known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
+    now = set(own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(published)))
+    return frozenset((schema, name) for schema, name, _, _ in now - known)
+
+
+def uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
+    """On the passive gateway, return the tables whose rows are still to be copied."""
+    return set(own.execute(_UNCOPIED.encode(), _as_name_arrays(published)))
+
+
+def record_replicated(active: Connection) -> None:
+    """Record that the peer has the rows of every published table, before a migration makes its oids unknown."""
+    active.execute(_RECORD_REPLICATED, (SCHEMA,))
+
+
+def never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
+    """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
+    followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
+    followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
+    present = own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(shared_tables(peer, PUBLICATIONS).values()))
+    return [(schema, name) for schema, name, local_oid, _ in present if local_oid not in followed]
+
+
+def _as_name_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
+    tables = [table for table in published if table.schema != SCHEMA]
+    return [table.schema for table in tables], [table.name for table in tables], [table.oid for table in tables]
+
+
+# Apply workers -----------------------------------------------------------------------------------------------------
+
+
+class LauncherWatchdog:
+    """Restarts PostgreSQL's logical replication launcher if it is stuck.
+
+    The launcher measures ``wal_retrieve_retry_interval`` by the wall clock (``ApplyLauncherMain``). If the clock is set
+    back an hour, it starts no worker for an hour. A new launcher has no previous start to wait for.
+
+    :param open_peer: connects to the peer's database. While that fails, a restart would not help.
+    """
+
+    def __init__(self, open_peer: Callable[[], AbstractContextManager[object]]) -> None:
+        self._open_peer = open_peer
+        self._idle: set[tuple[str, int]] = set()
+        self._since = 0.0
+
+    def observe(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
+        """Restart the launcher if needed. Call about once a second; ``at`` is monotonic time."""
+        if connection.info.server_version >= SHARED_START_TIMES_VERSION:
+            return
+        # A rising error count shows that workers are being started.
+        idle = {(stream.name, stream.error_count) for stream in streams if stream.enabled and stream.worker_pid is None}
+        if not idle & self._idle:
+            self._since = max(self._since, at)
+        self._idle = idle
+        if at - self._since < LAUNCHER_TIMEOUT_S:
+            return
+        self._since = at
+        try:
+            with self._open_peer():
+                pass
+        except DatabaseFailure:
+            return
+        connection.execute(_TERMINATE_LAUNCHER)
+        self._since = at + LAUNCHER_RESTART_DELAY_S
+        log.info("PostgreSQL starts no replication worker: restarting its launcher")
+
+
+@dataclass
+class _Position:
+    """A stream's position, and its error count on reaching it."""
+
+    lsn: str
+    errors: int
+    not_before: float = 0.0
+    pause_s: float = BACKOFF_S
+
+
+class ApplyStalls:
+    """Detects apply workers that keep failing at the same change. Does no I/O.
+
+    Some valid changes cannot be applied, such as a TRUNCATE that cascades to a table of another stream. A resync then
+    copies the resulting rows from a snapshot.
+    """
+
+    def __init__(self) -> None:
+        self._positions: dict[str, _Position] = {}
+        self._due: dict[str, int] = {}
+
+    def observe(self, streams: Iterable[Stream], now: float) -> bool:
+        """Return whether a stream needs a resync. Call about once a second; ``now`` is boot time."""
+        self._due = {}
+        for stream in streams:
+            at = self._positions.get(stream.name)
+            if at is None or at.lsn != stream.origin_lsn or at.errors > stream.apply_errors:
+                self._positions[stream.name] = _Position(stream.origin_lsn, stream.apply_errors)
+            elif stream.enabled and stream.apply_errors - at.errors >= STALL_ERRORS and now >= at.not_before:
+                self._due[stream.name] = stream.apply_errors
+        return bool(self._due)
+
+    def claim_due(self, now: float) -> frozenset[str]:
+        """Return the streams that are due, and count that as an attempt."""
+        due = self._due
+        self._due = {}
+        for name, errors in due.items():
+            at = self._positions[name]
+            at.errors = errors
+            at.not_before = now + at.pause_s
+            at.pause_s = min(2 * at.pause_s, MAX_BACKOFF_S)
+        return frozenset(due)

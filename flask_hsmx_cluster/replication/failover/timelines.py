@@ -1,0 +1,131 @@
+"""Detects a database that has gone back in time: a restored snapshot, a copied disk (hard case ``back_in_time``).
+
+Comparing LSNs is not enough, because the restored WAL soon grows past the old position. So each server run (a ``life``)
+records its starting LSN. On the active gateway it also writes a replicated incarnation number before any other data. A
+subscriber that is past that number's LSN but lacks the number has data from a lost timeline.
+
+A passive gateway replicates nothing, so it records its own LSN on the active gateway every second. A run that starts
+before that LSN has lost applied changes, which PostgreSQL would silently skip.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...core.i18n.sentence import Sentence
+from ..postgres.connections import Connection, fetch_one
+
+# The checkpoint written before the server accepts connections marks the previous end of the WAL. Only such a checkpoint
+# is its own redo position. After a later one the end is unknown, and the database is assumed to be older.
+_BEGIN: Final = b"""INSERT INTO hsmx_cluster.life AS life (started, began_lsn, unnoted_lsn)
+SELECT pg_postmaster_start_time(), pg_current_wal_flush_lsn(),
+    CASE redo_lsn WHEN checkpoint_lsn THEN checkpoint_lsn ELSE '0/0' END FROM pg_control_checkpoint()
+WHERE NOT EXISTS (SELECT FROM hsmx_cluster.life WHERE started = pg_postmaster_start_time())
+ON CONFLICT (single) DO UPDATE SET started = excluded.started, began_lsn = excluded.began_lsn,
+    unnoted_lsn = coalesce(life.unnoted_lsn, excluded.unnoted_lsn)
+WHERE life.started <> excluded.started"""
+_NUMBERED: Final = """SELECT EXISTS (SELECT FROM hsmx_cluster.life
+    WHERE started = pg_postmaster_start_time() AND numbered_lsn >= began_lsn)"""
+_NUMBER: Final = b"""INSERT INTO hsmx_cluster.incarnation (node_id, seq, incarnation)
+SELECT %s, coalesce(max(seq), 0) + 1, gen_random_uuid() FROM hsmx_cluster.incarnation WHERE node_id = %s"""
+_NUMBER_STANDS: Final = b"UPDATE hsmx_cluster.life SET numbered_lsn = pg_current_wal_insert_lsn()"
+_IS_NOTED: Final = b"""UPDATE hsmx_cluster.life SET unnoted_lsn = NULL, follower_lsn = '0/0'
+WHERE unnoted_lsn IS NOT NULL OR follower_lsn <> '0/0'"""
+_NOTE: Final = b"UPDATE hsmx_cluster.life SET follower_lsn = %s WHERE follower_lsn <> %s"
+_NEWEST: Final = """
+SELECT seq, incarnation::text FROM hsmx_cluster.incarnation WHERE node_id = %s ORDER BY seq DESC LIMIT 1
+"""
+_KNOWS: Final = """
+SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AND incarnation = %s::uuid
+"""
+
+
+def begin(connection: Connection) -> None:
+    """Record the current LSN, once per server run."""
+    connection.execute(_BEGIN, prepare=True)
+
+
+def has_incarnation(connection: Connection) -> bool:
+    """Return whether this server run has its incarnation number."""
+    return bool(fetch_one(connection, _NUMBERED))
+
+
+def assign_incarnation(connection: Connection, node_id: str) -> None:
+    """Give this server run a new incarnation number, and record its LSN."""
+    begin(connection)
+    connection.execute(_NUMBER, (node_id, node_id))
+    connection.execute(_NUMBER_STANDS)
+
+
+def detect_older_publisher(
+    publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
+) -> str:
+    """Return the evidence that a publisher is older than its subscriber's copy, or "".
+
+    Call this before streaming, and again before enabling synchronous commit.
+
+    :param position: the last publisher LSN that the subscriber has applied.
+    :param brings_numbers: ``position`` belongs to the stream that carries the incarnation numbers.
+    """
+    flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
+    if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
+        return Sentence(
+            "its WAL ends at %(flushed)s, but %(position)s was already received from it",
+            flushed=flushed,
+            position=position,
+        )
+    newest = subscriber.execute(_NEWEST, (publisher_id,)).fetchone()
+    if newest is not None and not fetch_one(publisher, _KNOWS, publisher_id, *newest):
+        return Sentence("it has no record of its own start number %(n)s", n=newest[0])
+    newest = publisher.execute(_NEWEST, (publisher_id,)).fetchone()
+    if newest is None or not brings_numbers or not has_incarnation(publisher):
+        return ""
+    stands = fetch_one(publisher, "SELECT numbered_lsn::text FROM hsmx_cluster.life")
+    if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_one(
+        subscriber, _KNOWS, publisher_id, *newest
+    ):
+        return Sentence(
+            "it restarted at %(start)s (start number %(n)s), but %(position)s was already received from it",
+            start=stands,
+            n=newest[0],
+            position=position,
+        )
+    return ""
+
+
+def detect_older_former_active(own: Connection, position: str) -> str:
+    """Return the evidence that a formerly active gateway has come back with older data, or "".
+
+    :param position: its last LSN that the peer has applied.
+    """
+    begin(own)
+    began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
+    if not has_incarnation(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
+        return Sentence(
+            "its server started at %(start)s, but %(position)s was already received from it",
+            start=began,
+            position=position,
+        )
+    return ""
+
+
+def record_position(own: Connection, active: Connection) -> None:
+    """Record this passive gateway's LSN on the active one.
+
+    Only call this after all checks have passed: it overwrites the earlier records on both gateways.
+    """
+    begin(own)
+    own.execute(_IS_NOTED, prepare=True)  # first, or the new LSN would look like evidence of a rollback
+    reached = fetch_one(own, "SELECT pg_current_wal_flush_lsn()::text")
+    active.execute(_NOTE, (reached, reached), prepare=True)
+
+
+def detect_older_follower(follower: Connection, other: Connection) -> str:
+    """Return the evidence that a follower is behind the LSN that it recorded on its peer, or ""."""
+    noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
+    ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
+    if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
+        return Sentence(
+            "its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended, noted=noted
+        )
+    return ""

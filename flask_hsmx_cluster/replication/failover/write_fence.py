@@ -1,0 +1,236 @@
+"""The write fence: only the gateway with the write lease can change shared data, whatever the client.
+
+The lease is a row (:mod:`..storage.schema`) that the agent renews together with the addresses; it always ends before theirs. The
+guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no trigger of
+its parent). Apply workers write in the replica role, which fires no such trigger.
+
+The guard also throttles writers while the peer lags (:mod:`.commit_mode`), and admits seeding that changes nothing
+(:mod:`..storage.seeding`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ..postgres import owner_rights
+from ..postgres.catalog import Relation, SharedTable
+from ..postgres.connections import Connection, failures, table
+from ..postgres.names import SEQUENCE_TRIGGER
+from ..prepare import table_checks
+from ..scope.scope import Scope
+from ..storage.schema import COMMIT_CHECK, SERVER_RUN_SQL
+
+#: The trigger on every guarded table.
+TRIGGER = "hsmx_cluster_guard"
+
+# The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun again.
+GRANT_LEASE_SQL = f"""
+WITH granted AS (
+    INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
+    ON CONFLICT (single) DO UPDATE
+    SET term = excluded.term, until_cs = excluded.until_cs, server_started = excluded.server_started
+    RETURNING until_cs)
+SELECT setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.lease_server', {SERVER_RUN_SQL}),
+    setval('hsmx_cluster.lease_until_cs', until_cs), setval('hsmx_cluster.brake_until_cs', 0),
+    setval('hsmx_cluster.unhindered', 1)
+FROM granted""".encode()
+_RENEW = b"""
+WITH renewed AS (
+    UPDATE hsmx_cluster.lease SET until_cs = %s WHERE term = %s AND server_started = pg_postmaster_start_time()
+    RETURNING until_cs)
+SELECT setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.lease_until_cs', until_cs) FROM renewed"""
+_REVOKE = b"""
+WITH revoked AS (DELETE FROM hsmx_cluster.lease RETURNING term)
+SELECT setval('hsmx_cluster.unhindered', 0), setval('hsmx_cluster.lease_until_cs', 0),
+    setval('hsmx_cluster.lease_seen', 0), setval('hsmx_cluster.brake_until_cs', 0)
+FROM (SELECT count(*) FROM revoked) AS counted"""
+_THROTTLE = b"""
+SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs', %s),
+    setval('hsmx_cluster.unhindered', %s)
+FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
+#: Tables that inherit from one that has no guard: a statement on that one fires no statement trigger of theirs.
+_HEIRS = b"SELECT inhrelid FROM pg_inherits WHERE inhparent <> ALL(%s::oid[])"
+_CHECKS_COMMITS = b"""SELECT 1 FROM pg_trigger
+WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass AND tgname = 'at_commit' AND tgenabled IN ('O', 'A')"""
+_FOUND = b"""SELECT n.nspname::text, c.relname::text, t.tgname::text,
+    CASE p.pronamespace WHEN to_regnamespace('hsmx_cluster') THEN p.proname::text ELSE '' END,
+    CASE WHEN t.tgenabled IN ('O', 'A') AND t.tgqual IS NULL THEN t.tgtype::int ELSE 0 END,
+    ARRAY(SELECT a.attname::text FROM pg_attribute a
+          WHERE a.attrelid = c.oid AND a.attnum = ANY(t.tgattr::int2[])),
+    convert_from(rtrim(t.tgargs, decode('00', 'hex')), getdatabaseencoding())
+FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+JOIN pg_proc p ON p.oid = t.tgfoid
+WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND t.tgname <> %s"""
+
+
+def grant(connection: Connection, term: int, until_s: float) -> None:
+    """Let this gateway write shared data until that boot time, s."""
+    connection.execute(GRANT_LEASE_SQL, (term, int(until_s * 100)), prepare=True)
+
+
+def renew(connection: Connection, term: int, until_s: float) -> bool:
+    """Extend the lease of a term; False if there is none, for example because the server was restarted meanwhile."""
+    return connection.execute(_RENEW, (int(until_s * 100), term), prepare=True).rowcount == 1
+
+
+def revoke(connection: Connection) -> None:
+    """End the lease at once; transactions that are under way are refused at their commit."""
+    connection.execute(_REVOKE, prepare=True)
+
+
+def throttle(connection: Connection, ms: int, until_s: float) -> None:
+    """Slow each transaction that writes shared data by that much, until that boot time, s; 0 ends throttling.
+
+    Does nothing where no lease is granted.
+    """
+    connection.execute(_THROTTLE, (ms, int(until_s * 100) if ms else 0, int(not ms)), prepare=True)
+
+
+# As in pg_trigger.tgtype.
+_ROW = 1
+_BEFORE = 2
+_INSERT = 4
+_DELETE = 8
+_UPDATE = 16
+_TRUNCATE = 32
+
+
+@dataclass(frozen=True)
+class _Trigger:
+    """One trigger of the guard.
+
+    :param function: that it executes, of our schema.
+    :param kind: what fires it, as in ``pg_trigger.tgtype``; 0: nothing does.
+    :param columns: that an update must name, in their order; (): any.
+    :param rows: condition of the shared rows, if each row is checked.
+    """
+
+    schema: str
+    table: str
+    name: str
+    function: str
+    kind: int
+    columns: tuple[str, ...] = ()
+    rows: str = ""
+
+    @property
+    def place(self) -> tuple[str, str, str]:
+        return self.schema, self.table, self.name
+
+    def make(self) -> sql.Composed:
+        """Return the statement that makes it, in place of one of the same name."""
+        update = sql.SQL("UPDATE")
+        if self.columns:
+            columns = sql.SQL(", ").join(map(sql.Identifier, self.columns))
+            update = sql.SQL("UPDATE OF {}").format(columns)  # type: ignore[assignment]
+        fires = (
+            (_INSERT, sql.SQL("INSERT")),
+            (_UPDATE, update),
+            (_DELETE, sql.SQL("DELETE")),
+            (_TRUNCATE, sql.SQL("TRUNCATE")),
+        )
+        creation = sql.SQL("CREATE OR REPLACE TRIGGER {} {} {} ON {} FOR EACH {} EXECUTE FUNCTION {}({})").format(
+            sql.Identifier(self.name),
+            sql.SQL("BEFORE" if self.kind & _BEFORE else "AFTER"),
+            sql.SQL(" OR ").join(event for bit, event in fires if self.kind & bit),
+            table(self.schema, self.table),
+            sql.SQL("ROW" if self.kind & _ROW else "STATEMENT"),
+            sql.Identifier("hsmx_cluster", self.function),
+            sql.Literal(self.rows) if self.rows else sql.SQL(""),
+        )
+        return owner_rights.row_trigger_sql(table(self.schema, self.table), creation) if self.kind & _ROW else creation
+
+
+def arm(connection: Connection, scope: Scope) -> None:
+    """Install the guard on every shared table, and remove it from all others.
+
+    Correct triggers are not touched, so long readers of their tables block nothing.
+
+    :raises DatabaseFailure: a table is not ours to guard.
+    """
+    with failures(Sentence("Write protection cannot be installed on the shared tables")), connection.transaction():
+        wanted = list(_required_triggers(connection, scope))
+        existing = {trigger.place: trigger for trigger in _existing_triggers(connection)}
+        _drop(connection, set(existing) - {trigger.place for trigger in wanted})
+        for trigger in wanted:
+            if existing.get(trigger.place) != trigger:
+                connection.execute(trigger.make())
+
+
+def unprotected_tables(connection: Connection, scope: Scope) -> list[str]:
+    """Return the shared tables and partitions whose guard is missing or wrong."""
+    existing = set(_existing_triggers(connection))
+    return sorted(
+        {f"{guard.schema}.{guard.table}" for guard in _required_triggers(connection, scope) if guard not in existing}
+    )
+
+
+def restore_commit_check(connection: Connection) -> bool:
+    """Recreate the trigger that checks the lease at commit, if it is missing or disabled; return whether it was."""
+    if connection.execute(_CHECKS_COMMITS).fetchone():
+        return False
+    with connection.transaction():
+        connection.execute("DROP TRIGGER IF EXISTS at_commit ON hsmx_cluster.commit_check")
+        connection.execute(COMMIT_CHECK.encode())
+    return True
+
+
+def disarm(connection: Connection) -> None:
+    """Remove the guard from every table."""
+    _drop(connection, {trigger.place for trigger in _existing_triggers(connection)})
+
+
+def _existing_triggers(connection: Connection) -> Iterator[_Trigger]:
+    found = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
+    for schema, name, trigger, function, kind, columns, rows in found:
+        yield _Trigger(schema, name, trigger, function, kind, tuple(sorted(columns)), rows)
+
+
+def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> None:
+    for schema, name, trigger in sorted(places):
+        connection.execute(sql.SQL("DROP TRIGGER {} ON {}").format(sql.Identifier(trigger), table(schema, name)))
+
+
+def _required_triggers(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
+    tables = table_checks.tables_of(connection, scope)
+    guarded = [relation.oid for shared in tables for relation in shared.relations]
+    heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
+    for shared in tables:
+        for relation in shared.relations:
+            yield from _table_triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
+        if shared.partitioned and not shared.rows:
+            yield from _partition_truncate_triggers(shared)
+
+
+def _table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
+    """Yield the triggers of a table, or one of its partitions.
+
+    :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
+    """
+    place = (relation.schema, relation.name)
+    change = _INSERT | _UPDATE | _DELETE
+    columns = tuple(sorted(shared.columns)) if shared.wanted.columns else ()
+    if not rows:
+        yield _Trigger(*place, TRIGGER, "guard", _BEFORE | change | _TRUNCATE, columns)
+        return
+    if relation is shared:
+        yield _Trigger(*place, TRIGGER, "guard_row", _ROW | change, columns, rows)
+    yield _Trigger(*place, f"{TRIGGER}_truncate", "guard", _BEFORE | _TRUNCATE)
+    if shared.rows:
+        yield _Trigger(*place, f"{TRIGGER}_truncate_rows", "delete_rows", _BEFORE | _TRUNCATE)
+
+
+def _partition_truncate_triggers(shared: SharedTable) -> Iterator[_Trigger]:
+    """Yield the triggers that refuse to truncate single partitions: PostgreSQL publishes only a whole TRUNCATE.
+
+    The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.
+    """
+    name = f"{TRIGGER}_whole"
+    function = "guard_whole"
+    yield _Trigger(shared.schema, shared.name, name, function, _BEFORE | _TRUNCATE)
+    for partition in shared.partitions:
+        yield _Trigger(partition.schema, partition.name, name, function, _TRUNCATE)

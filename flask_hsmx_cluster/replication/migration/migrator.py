@@ -1,0 +1,356 @@
+"""The replicator's part of a migration by the command.
+
+A leading gateway keeps its subscriptions, so the failover at the end is an ordinary planned one. No row arrives
+meanwhile, because the active gateway pauses its writes. If that gateway resumes them after all, it drops its slots
+first. Rows of the former schema therefore never reach migrated tables, and no failover is confirmed without them.
+
+The state is in the database, so it survives a power cut. Only the deadlines are kept here.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, Protocol
+
+from psycopg.errors import LockNotAvailable
+
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.rpc.dispatch import handles
+from ...errors import Finding, RequestRefused
+from ..checks import checks
+from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
+from ..config import ReplicatorConfig
+from ..failover import promotion, subscriptions
+from ..peer_api import PeerForkPoint
+from ..postgres.catalog import Name, shared_tables
+from ..postgres.connections import Connection, fetch_one, table
+from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
+from ..prepare import row_counts
+from ..storage import archived_copies, migration_state
+from ..storage.migration_config import RENEW_TIMEOUT_S
+from ..storage.migration_state import MigrationState
+from ..storage.migration_triggers import SESSION_LOCK
+from ..storage.quarantine_store import Slot, Source, quarantine_writes
+from ..worker_api import Confirmation, ConfirmWrites
+from . import worker_api
+from .api import Outcome
+
+log = logging.getLogger(__name__)
+#: How long the active gateway waits for open write transactions, and then for the other gateway to have them, s.
+WRITERS_TIMEOUT_S: Final = 3
+CATCH_UP_TIMEOUT_S: Final = 6.0
+
+# Every transaction that writes shared rows inserts into this table. Creating the trigger waits for those that are open.
+_PAUSE: Final = f"""SET LOCAL lock_timeout = '{WRITERS_TIMEOUT_S}s';
+CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
+    EXECUTE FUNCTION hsmx_cluster.refuse_paused()""".encode()
+# Dropping it would wait for every reader, such as a backup.
+_RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
+_PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
+    EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed), hsmx_cluster.is_paused()"""
+_BEGIN: Final = b"""INSERT INTO hsmx_cluster.migration (ticket, mode, revision, term)
+SELECT %s, %s, hsmx_cluster.revision(), CASE WHEN %s THEN term END FROM hsmx_cluster.node"""
+_OUTCOME: Final = b"""SELECT mode, revision, CASE node.term WHEN migration.term THEN node.term END
+FROM hsmx_cluster.migration, hsmx_cluster.node"""
+_SESSIONS: Final = f"""SELECT pid FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
+WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({SESSION_LOCK}, 1, 2)""".encode()
+_READERS: Final = f"""SELECT pid FROM pg_stat_activity
+WHERE datname = current_database() AND application_name IN ('{VERIFY_SESSION}', 'hsmx_cluster follow')""".encode()
+
+
+class Replicator(Protocol):
+    """What a migration needs of the replicator."""
+
+    @property
+    def setup(self) -> ReplicatorConfig: ...
+
+    def connection(self) -> Connection: ...
+
+    def confirm_writes(self, request: ConfirmWrites) -> Confirmation: ...
+
+    def share_present_tables(self, force: bool = False) -> None: ...
+
+
+class Migrator:
+    """Runs on the replicator's slow thread, so one step at a time.
+
+    :param open_peer: connects to the other gateway's database.
+    :param stop_following: ends a resync or a check that is under way.
+    """
+
+    def __init__(
+        self,
+        replicator: Replicator,
+        open_peer: Callable[[], Connection],
+        stop_following: Callable[[Connection], None],
+    ) -> None:
+        self._replicator = replicator
+        self._open_peer = open_peer
+        self._stop_following = stop_following
+        self._ticket: str | None = None
+        self.admits_sessions = False  #: the host's migration may be changing tables and sequences
+        self._migration_deadline = math.inf
+        self._pause_deadline = math.inf
+
+    @property
+    def running(self) -> bool:
+        """Whether the command is migrating this database. Its tables must not be compared or published meanwhile."""
+        return self._ticket is not None
+
+    def load(self, connection: Connection) -> None:
+        """Take over what an earlier process has left. The command may still be there to renew it."""
+        [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
+        deadline = boot_time_s() + RENEW_TIMEOUT_S
+        self._migration_deadline = min(self._migration_deadline, deadline) if self.running else math.inf
+        self._pause_deadline = min(self._pause_deadline, deadline) if paused else math.inf
+
+    def expire(self, active: bool) -> None:
+        """Give up a migration or a pause that is no longer renewed. Call about once a second."""
+        now = boot_time_s()
+        if self._ticket is not None and now > self._migration_deadline:
+            log.warning("The migration was given up, because its command has gone")
+            self.end_migration(worker_api.EndMigration(ticket=self._ticket))
+        if active and now > self._pause_deadline:
+            log.warning("Writes resume, because the other gateway's migration has gone")
+            self.resume(cut_off=True)
+
+    # -- on the gateway that migrates ---------------------------------------------------------------------------
+
+    @handles(worker_api.PlanMigration)
+    def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.ModeReply:
+        self.require_idle()
+        own = self._replicator.connection()
+        own_state = self._read_own_state()
+        with self._open_peer() as peer:
+            peer_state = migration_state.exchange_steps(own, peer)
+        name, peer_name = self._gateway_names()
+        if peer_state is None:
+            raise RequestRefused(
+                Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
+                Sentence("Upgrade the extension on both gateways first."),
+            )
+        if peer_state.running:
+            raise _already_running_error(peer_name)
+        is_behind = own_state.revision in peer_state.taken
+        if request.follows and (peer_state.skipped or not is_behind):
+            _refuse_if_any(self._find_obstacles())
+            return {"mode": "lead"}
+        if peer_state.skipped:
+            _refuse_if_any([migration_state.skipped_step_finding(peer_name, peer_state.skipped[0], active=True)])
+        if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
+            raise _missing_rows_error(name, peer_name)
+        return {"mode": "follow"}
+
+    @handles(worker_api.BeginMigration)
+    def begin_migration(self, request: worker_api.BeginMigration) -> None:
+        self.require_idle()
+        if request.mode == "in_place" and self._pause_deadline < math.inf:
+            raise _already_running_error(self._gateway_names()[1])
+        self.resume(cut_off=False)  # the other gateway has taken over
+        own = self._replicator.connection()
+        self._stop_following(own)
+        unwritten = request.mode == "lead" or (
+            request.fork is not None and self._quarantine_own_rows(own, request.fork)
+        )
+        own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
+        self.load(own)
+        promotion.end_sessions(own, _READERS)
+        if request.mode == "in_place":
+            subscriptions.drop_all_slots(own)
+
+    def _quarantine_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
+        """Stop replicating, and save what only this gateway has before the migration changes it.
+
+        :return: False if a slot is lost. The resync then quarantines the rows that differ.
+        """
+        setup = self._replicator.setup
+        with self._open_peer() as peer:
+            unreplicated = [name for name in subscriptions.never_shared_tables(own, peer) if _has_rows(own, name)]
+        if unreplicated:
+            with own.transaction():
+                archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
+        was_only_passive = subscriptions.was_only_passive(own)
+        subscriptions.pause(own)
+        if was_only_passive or migration_state.is_unwritten(own):
+            return True
+        own_lsn = fetch_one(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        slots = [
+            Slot(
+                subscriptions.slot_of(name, setup.peer_id),
+                subscriptions.PUBLICATIONS_OF[name],
+                fork["lsn"] if name == SUBSCRIPTION else fork["bulk_lsn"],
+                own_lsn,
+            )
+            for name in subscriptions.subscriptions(setup.scope)
+        ]
+        usable = [slot for slot in slots if not subscriptions.lost(own, slot.name)]
+        quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
+        return usable == slots
+
+    @handles(worker_api.RenewMigration)
+    def renew_migration(self, request: worker_api.RenewMigration) -> worker_api.ModeReply:
+        self._require_ticket(request.ticket)
+        self._migration_deadline = boot_time_s() + RENEW_TIMEOUT_S
+        return {"mode": fetch_one(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
+
+    @handles(worker_api.CloseMigration)
+    def close_migration(self, request: worker_api.WithTicket) -> Outcome:
+        self._require_ticket(request.ticket)
+        own = self._replicator.connection()
+        own.execute("UPDATE hsmx_cluster.migration SET closed = true")
+        self.load(own)
+        promotion.end_sessions(own, _SESSIONS)
+        return self._read_outcome(own)
+
+    @handles(worker_api.PublishMigration)
+    def publish_migration(self, request: worker_api.PublishMigration) -> Outcome:
+        self._require_ticket(request.ticket)
+        outcome = self._read_outcome(self._replicator.connection())
+        self._replicator.share_present_tables(force=outcome["changed"])
+        return outcome
+
+    @handles(worker_api.EndMigration)
+    def end_migration(self, request: worker_api.EndMigration) -> Outcome:
+        self.close_migration(request)
+        own = self._replicator.connection()
+        outcome = self._read_outcome(own)
+        with own.transaction():
+            [(_, _, term)] = own.execute(_OUTCOME).fetchall()
+            if outcome["changed"]:
+                subscriptions.pause(own)
+                migration_state.mark_migrated(own, term)
+            if outcome["changed"] and term is not None:  # the migration's own writes must not go to quarantine
+                own.execute("UPDATE hsmx_cluster.node SET own_lsn = pg_current_wal_insert_lsn()")
+            own.execute("DELETE FROM hsmx_cluster.migration")
+        self.load(own)
+        return outcome
+
+    def _read_outcome(self, own: Connection) -> Outcome:
+        [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
+        own_state = self._read_own_state()
+        return Outcome(
+            mode=mode, changed=own_state.migrated or own_state.revision != former_revision, revision=own_state.revision
+        )
+
+    # -- on the active gateway ----------------------------------------------------------------------------------
+
+    @handles(worker_api.PauseWrites)
+    def pause_writes(self) -> None:
+        self.require_idle()
+        own = self._replicator.connection()
+        if self._pause_deadline < math.inf:
+            raise _already_running_error(self._gateway_names()[1])
+        self._require_caught_up()  # no write is refused for a gateway that lags
+        try:
+            with own.transaction():
+                own.execute(_PAUSE)
+        except LockNotAvailable:
+            raise RequestRefused(
+                Sentence("A transaction on the active gateway has been open for too long."),
+                Sentence("Nothing was changed. Try again when it has ended."),
+            ) from None
+        self.load(own)
+        try:
+            self._require_caught_up()
+        except RequestRefused:
+            self.resume(cut_off=False)
+            raise
+        subscriptions.record_replicated(own)
+        self.renew_pause()
+
+    def _require_caught_up(self) -> None:
+        reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
+        if not reply["confirmed"] or not reply["writable"]:
+            name, peer_name = self._gateway_names()
+            raise _missing_rows_error(peer_name, name)
+
+    @handles(worker_api.RenewPause)
+    def renew_pause(self) -> None:
+        if self._pause_deadline == math.inf:
+            raise RequestRefused(
+                Sentence("%(name)s has resumed its writes.", name=self._gateway_names()[0]),
+                Sentence("Run `hsmx-cluster migrate` again."),
+            )
+        self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
+
+    @handles(worker_api.ResumeWrites)
+    def resume_writes(self, request: worker_api.ResumeWrites) -> None:
+        self.resume(request.cut_off)
+
+    def resume(self, cut_off: bool) -> None:
+        """End a pause.
+
+        :param cut_off: the other gateway's tables may be migrated, so it must get no further rows.
+        """
+        if self._pause_deadline < math.inf:
+            own = self._replicator.connection()
+            if cut_off:
+                subscriptions.drop_all_slots(own)
+            own.execute(_RESUME)
+            self.load(own)
+
+    # -- before a planned failover ------------------------------------------------------------------------------
+
+    @handles(worker_api.ShareNewTables)
+    def share_new_tables(self) -> None:
+        if not self.running and self._read_own_state().revision:
+            self._replicator.share_present_tables()
+
+    @handles(worker_api.RequireMigratedRows)
+    def require_migrated_rows(self) -> None:
+        if not self.running and self._read_own_state().revision:
+            _refuse_if_any(self._find_obstacles())
+
+    def _find_obstacles(self) -> Iterator[Finding]:
+        with self._open_peer() as peer:
+            migration_state.exchange_steps(self._replicator.connection(), peer)
+            sent = shared_tables(peer, PUBLICATIONS)
+        self._replicator.share_present_tables()
+        own = self._replicator.connection()
+        yield from migration_state.skipped_step_findings(own, self._gateway_names()[0])
+        shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
+        yield from map(checks.pending_copy_finding, sorted(subscriptions.uncopied_tables(own, shared)))
+
+    def _read_own_state(self) -> MigrationState:
+        own_state = migration_state.read_state(self._replicator.connection())
+        assert own_state is not None
+        return own_state
+
+    def _gateway_names(self) -> tuple[str, str]:
+        setup = self._replicator.setup
+        return setup.name, setup.peer.name if setup.peer else ""
+
+    def require_idle(self) -> None:
+        if self.running:
+            raise _already_running_error(self._gateway_names()[0])
+
+    def _require_ticket(self, ticket: str) -> None:
+        if ticket != self._ticket:
+            raise RequestRefused(
+                Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
+            )
+
+
+def _has_rows(connection: Connection, name: Name) -> bool:
+    return bool(row_counts.tables_with_rows(connection, [table(*name).as_string(connection)]))
+
+
+def _already_running_error(name: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("A migration is running on %(name)s.", name=name), Sentence("Wait for it to finish.")
+    )
+
+
+def _missing_rows_error(passive: str, active: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
+        Sentence("Nothing was changed. Try again when the database is replicated."),
+    )
+
+
+def _refuse_if_any(findings: Iterable[Finding]) -> None:
+    if finding := next(iter(findings), None):
+        raise RequestRefused(finding.text, finding.remedy)

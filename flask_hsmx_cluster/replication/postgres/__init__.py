@@ -1,0 +1,1 @@
+"""Talking to PostgreSQL: connections, catalogs, row SQL and the logical decoding protocol."""

@@ -1,0 +1,397 @@
+"""Reads the host's tables from PostgreSQL's catalog: columns, types, keys, partitions, constraints.
+
+Publications, initial copy, resync, verification, quarantine and checks all use these descriptions. :mod:`.row_sql`
+builds SQL from them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import ClassVar, Final
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ...errors import ClusterError
+from ..scope.scope import Scope, TableScope, condition_columns
+from .connections import Connection
+
+_COLUMNS: Final = b"""
+SELECT attrelid, atttypid, attname::text, format_type(atttypid, atttypmod), attnotnull,
+       atthasdef OR attidentity <> '', attgenerated <> '', attidentity = 'a'
+FROM pg_attribute WHERE attrelid = ANY(%s::oid[]) AND attnum > 0 AND NOT attisdropped ORDER BY attrelid, attnum
+"""
+#: A type consists of parts: a domain's base type, an array's elements, a composite type's fields.
+_TYPES: Final = b"""
+WITH RECURSIVE part (whole, oid, itself) AS (
+    SELECT oid, oid, true FROM unnest(%s::oid[]) AS oid
+    UNION
+    SELECT whole, within.oid, itself AND t.typtype = 'd' FROM part JOIN pg_type t USING (oid), LATERAL (
+        SELECT t.typbasetype WHERE t.typtype = 'd'
+        UNION ALL SELECT t.typelem WHERE t.typsubscript = 'array_subscript_handler'::regproc
+        UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid AND attnum > 0 AND NOT attisdropped
+    ) AS within (oid))
+SELECT whole,
+    min(format_type(t.oid, -1)) FILTER (WHERE itself AND t.typtype <> 'd'),
+    bool_or(itself AND t.typtype = 'd'),
+    coalesce(min((SELECT n.nspname::text FROM pg_operator o JOIN pg_namespace n ON n.oid = o.oprnamespace
+                  WHERE itself AND t.typtype = 'b' AND (o.oprname, o.oprleft, o.oprright) = ('=', t.oid, t.oid)
+                      AND o.oprnamespace = t.typnamespace)), 'pg_catalog'),
+    bool_and(t.typnamespace = 'pg_catalog'::regnamespace AND t.typsend <> 0 AND t.typname !~ '^reg'),
+    bool_or(t.oid = 'oid'::regtype),
+    array_remove(array_agg(DISTINCT e.enumlabel::text), NULL),
+    coalesce(array_agg(DISTINCT format_type(t.oid, -1)) FILTER (
+        WHERE t.typtype = 'b' AND t.typsubscript <> 'array_subscript_handler'::regproc AND NOT EXISTS (
+            SELECT FROM pg_opclass c JOIN pg_am m ON m.oid = c.opcmethod
+            WHERE c.opcdefault AND m.amname IN ('btree', 'hash') AND (c.opcintype = t.oid OR c.opcintype IN (
+                SELECT casttarget FROM pg_cast WHERE castsource = t.oid AND castmethod = 'b' AND castcontext = 'i')))
+    ), '{}')
+FROM part JOIN pg_type t USING (oid) LEFT JOIN pg_enum e ON e.enumtypid = t.oid GROUP BY whole
+"""
+#: Schema and name of a table.
+Name = tuple[str, str]
+#: Each wanted table, followed by its partitions.
+_RELATIONS: Final = b"""
+SELECT w.place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
+       c.relkind IN ('r', 'p') AND c.relpersistence = 'p', c.relreplident::text
+FROM unnest(%s::text[], %s::text[]) WITH ORDINALITY AS w (schema_name, table_name, place)
+CROSS JOIN LATERAL (SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
+                    WHERE s.nspname = w.schema_name AND r.relname = w.table_name) AS root
+CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partition_tree(root.oid)) AS part (oid, level)
+JOIN pg_class c ON c.oid = part.oid JOIN pg_namespace n ON n.oid = c.relnamespace
+ORDER BY w.place, part.level, c.oid
+"""
+# The initial copy temporarily marks indexes invalid. The identity index still counts.
+_INDEXES: Final = b"""
+SELECT i.indrelid,
+       ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
+             JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
+             WHERE k.n <= i.indnkeyatts ORDER BY k.n),
+       c.relname::text, i.indexprs IS NULL AND i.indpred IS NULL, i.indisunique, i.indimmediate, i.indisprimary,
+       i.indisreplident, regexp_replace(pg_get_indexdef(i.indexrelid), '^.* USING ', '')
+FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
+    AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
+"""
+# PostgreSQL records no dependency on its own functions, such as now(): only the expression names them.
+_CHECKS: Final = rb"""
+SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQLVALUEFUNCTION' AND NOT EXISTS (
+    SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called JOIN pg_proc p ON p.oid = called[1]::oid
+    WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)
+FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'
+"""
+#: An IN over a varchar, as PostgreSQL writes it after a dump was restored.
+_ELEMENT: Final = re.compile(r"\(('(?:[^']|'')*'::character varying)\)::text")
+_RESTORED: Final = re.compile(rf"ARRAY\[(?:{_ELEMENT.pattern}(?:, )?)+\]")
+_PUBLISHED: Final = b"""
+SELECT schemaname::text, tablename::text, attnames::text[], coalesce(rowfilter, '') FROM pg_publication_tables
+WHERE pubname = ANY(%s) ORDER BY 1, 2
+"""
+
+
+@dataclass(frozen=True)
+class Type:
+    """A column's type.
+
+    :param base: its name in SQL, without a length; of a domain, that of the base type.
+    :param operators: the schema of its comparison operators. An extension has its own.
+    :param portable: it is built in, and its binary form means the same on every server. That of ``regclass`` does not.
+    :param holds_oids: its values may name large objects.
+    :param labels: of the enums in it.
+    :param without_equality: the types in it whose values PostgreSQL cannot compare, such as ``json``.
+    """
+
+    base: str
+    domain: bool
+    operators: str
+    portable: bool
+    holds_oids: bool
+    labels: tuple[str, ...]
+    without_equality: tuple[str, ...]
+
+    def operator(self, sign: str) -> sql.Composed:
+        """Return a schema-qualified operator, since the cluster's search path excludes the host's schemas."""
+        return sql.SQL("OPERATOR({}.{})").format(sql.Identifier(self.operators), sql.SQL(sign))
+
+    def cast(self, value: sql.Composable) -> sql.Composed:
+        """Return SQL for a value of the base type."""
+        return sql.SQL("({})::{}").format(value, sql.SQL(self.base))
+
+    def operand(self, value: sql.Composable) -> sql.Composable:
+        """Return SQL for a value that the operators accept: a domain over an enum has none of its own."""
+        return self.cast(value) if self.domain else value
+
+
+@dataclass(frozen=True)
+class Column:
+    """One column.
+
+    :param declared: its type as PostgreSQL writes it, with its length.
+    :param required: it is ``NOT NULL``.
+    :param filled: it has a default.
+    :param generated: each gateway computes it.
+    :param fixed: it is ``GENERATED ALWAYS AS IDENTITY``, so that no UPDATE can set it.
+    """
+
+    type: Type
+    name: str
+    declared: str
+    required: bool
+    filled: bool
+    generated: bool
+    fixed: bool
+
+
+class SchemaMismatch(ClusterError):
+    """The two databases do not have the same shared tables and columns."""
+
+    code: ClassVar[str] = "schema_mismatch"
+
+
+@dataclass(frozen=True)
+class TableSpec:
+    """A table to describe, and its shared part.
+
+    :param columns: the replicated columns; None for all.
+    :param rows: the SQL row filter; "" for all rows.
+    :param declared: the host's declaration, if known.
+    """
+
+    schema: str
+    table: str
+    columns: tuple[str, ...] | None = None
+    rows: str = ""
+    declared: TableScope | None = None
+
+
+@dataclass(frozen=True)
+class Index:
+    """A unique index, or that of an exclusion constraint.
+
+    :param plain: it has neither an expression nor a condition.
+    :param immediate: it is not deferrable.
+    :param chosen: it is the table's ``REPLICA IDENTITY USING INDEX``.
+    """
+
+    columns: tuple[str, ...]
+    name: str
+    plain: bool
+    unique: bool
+    immediate: bool
+    primary: bool
+    chosen: bool
+    definition: str
+
+
+@dataclass(frozen=True)
+class Relation:
+    """A table, or one of its partitions.
+
+    :param logged: it is a table whose changes are in the write-ahead log.
+    :param identity: its replica identity: ``d`` the primary key, ``i`` an index, ``f`` the whole row, ``n`` none.
+    :param checks: by definition, whether a row that is stored is sure to pass that CHECK constraint again.
+    """
+
+    schema: str
+    name: str
+    oid: int
+    partitioned: bool
+    logged: bool
+    identity: str
+    indexes: tuple[Index, ...]
+    checks: Mapping[str, bool]
+
+    def __str__(self) -> str:
+        return self.name if self.schema == "public" else f"{self.schema}.{self.name}"
+
+    @property
+    def identifier(self) -> sql.Identifier:
+        return sql.Identifier(self.schema, self.name)
+
+    @property
+    def only(self) -> sql.Composed:
+        """SQL for its own rows: with those of its partitions, without those of tables that inherit from it."""
+        return sql.SQL("{}" if self.partitioned else "ONLY {}").format(self.identifier)
+
+
+@dataclass(frozen=True)
+class SharedTable(Relation):
+    """A fully or partly shared table. ``every`` has all its columns by name."""
+
+    partitions: tuple[Relation, ...]
+    every: Mapping[str, Column]
+    wanted: TableSpec
+
+    @property
+    def relations(self) -> tuple[Relation, ...]:
+        return (self, *self.partitions)
+
+    @property
+    def rows(self) -> str:
+        """SQL condition of the shared rows; "": all."""
+        return self.wanted.rows
+
+    @cached_property
+    def columns(self) -> tuple[str, ...]:
+        """The columns that are replicated."""
+        chosen = self.every if self.wanted.columns is None else self.wanted.columns
+        return tuple(name for name in chosen if name in self.every and not self.every[name].generated)
+
+    @cached_property
+    def local(self) -> tuple[str, ...]:
+        """The columns that each gateway stores for itself."""
+        return tuple(name for name, column in self.every.items() if not column.generated and name not in self.columns)
+
+    @cached_property
+    def filtered_by(self) -> tuple[str, ...]:
+        """The columns that decide whether a row is shared."""
+        return condition_columns(self.wanted.declared.rows) if self.wanted.declared else ()
+
+    @cached_property
+    def key_index(self) -> Index | None:
+        """The index that identifies a row on both gateways; None if only the whole row does."""
+        declared = set(self.wanted.declared.key if self.wanted.declared else ())
+        return min(
+            filter(self._identifies, self.indexes),
+            default=None,
+            key=lambda index: (
+                not index.immediate,
+                not index.chosen,
+                not index.primary,
+                set(index.columns) != declared,
+                len(index.columns),
+                index.columns,
+            ),
+        )
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """The columns of :attr:`key_index`."""
+        return self.key_index.columns if self.key_index else ()
+
+    @property
+    def by_whole_row(self) -> bool:
+        """Whether it needs ``REPLICA IDENTITY FULL``. PostgreSQL rejects a deferrable key as the identity."""
+        return self.key_index is None or not self.key_index.immediate
+
+    @cached_property
+    def pinned(self) -> tuple[str, ...]:
+        """The replicated columns that cannot be updated row by row: a unique value may be moving to another row."""
+        indexes = [index for relation in self.relations for index in relation.indexes]
+        unique = {name for index in indexes for name in index.columns}
+        if not all(index.plain for index in indexes) or any(self.every[name].generated for name in unique):
+            return self.columns
+        return tuple(name for name in self.columns if name in unique or self.every[name].fixed)
+
+    def swapped(self, column: str) -> str:
+        """Return the peer's column that corresponds to a local one."""
+        return self.wanted.declared.swapped(column) if self.wanted.declared else column
+
+    def _identifies(self, index: Index) -> bool:
+        fits = set(self.filtered_by) <= set(index.columns) <= set(self.columns)
+        return (
+            fits
+            and index.plain
+            and index.unique
+            and all(self.every[name].required and self.swapped(name) == name for name in index.columns)
+        )
+
+
+def describe(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, SharedTable]:
+    """Return tables by their names. Those that do not exist are left out."""
+    indexes: dict[int, list[Index]] = defaultdict(list)
+    checks: dict[int, dict[str, bool]] = defaultdict(dict)
+    trees: dict[int, list[Relation]] = defaultdict(list)
+    with connection.transaction():
+        _qualify_names(connection)
+        names = [table.schema for table in wanted], [table.table for table in wanted]
+        relations = connection.execute(_RELATIONS, names).fetchall()
+        oids = [row[3] for row in relations]
+        for oid, key, *properties in connection.execute(_INDEXES, (oids,)):
+            indexes[oid].append(Index(tuple(key), *properties))
+        for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
+            checks[oid][_RESTORED.sub(_as_first_written, definition)] = steady
+        for place, schema, name, oid, partitioned, logged, identity in relations:
+            relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
+            trees[place - 1].append(relation)
+        columns = _read_columns(connection, [tree[0].oid for tree in trees.values()])
+    return {
+        (root.schema, root.name): SharedTable(
+            **vars(root), partitions=tuple(partitions), every=columns[root.oid], wanted=wanted[place]
+        )
+        for place, (root, *partitions) in trees.items()
+    }
+
+
+def published_tables(
+    connection: Connection, publications: Iterable[str], scope: Scope | None = None
+) -> list[TableSpec]:
+    """Return what a database publishes, the cluster's own tables included."""
+    with connection.transaction():
+        _qualify_names(connection)
+        rows = connection.execute(_PUBLISHED, (list(publications),)).fetchall()
+    return [
+        TableSpec(schema, name, tuple(columns or ()), where, scope.find(schema, name) if scope else None)
+        for schema, name, columns, where in rows
+    ]
+
+
+def shared_tables(
+    publisher: Connection, publications: Iterable[str], scope: Scope | None = None
+) -> dict[Name, SharedTable]:
+    """Return the tables of these publications.
+
+    :param scope: says which columns are mirrored.
+    """
+    return describe(publisher, published_tables(publisher, publications, scope))
+
+
+def describe_counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
+    """Describe the local counterparts of the peer's tables.
+
+    :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
+    """
+    local_tables = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
+    remedy = Sentence("Install the same firmware on both gateways. Migrate the passive gateway first.")
+    for remote in tables:
+        local_table = local_tables.get((remote.schema, remote.name))
+        if local_table is None:
+            raise SchemaMismatch(Sentence("The table %(remote)s is missing on this gateway.", remote=remote), remedy)
+        if missing := [column for column in remote.columns if column not in local_table.columns]:
+            raise SchemaMismatch(
+                Sentence(
+                    "The table %(remote)s has no column %(missing)s on this gateway.",
+                    remote=remote,
+                    missing=", ".join(missing),
+                ),
+                remedy,
+            )
+    return local_tables
+
+
+def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
+    """Return the columns of tables by the table's oid and their name. The search path must be ``pg_catalog``."""
+    rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
+    types = {
+        oid: Type(base, domain, operators, portable, oids, tuple(labels), tuple(incomparable))
+        for oid, base, domain, operators, portable, oids, labels, incomparable in connection.execute(
+            _TYPES, (list({row[1] for row in rows}),)
+        )
+    }
+    columns_by_table: dict[int, dict[str, Column]] = defaultdict(dict)
+    for table, type_oid, name, *properties in rows:
+        columns_by_table[table][name] = Column(types[type_oid], name, *properties)
+    return columns_by_table
+
+
+def _as_first_written(array: re.Match[str]) -> str:
+    return f"(ARRAY[{', '.join(_ELEMENT.findall(array[0]))}])::text[]"
+
+
+def _qualify_names(connection: Connection) -> None:
+    """Make PostgreSQL schema-qualify types and functions in this transaction."""
+    connection.execute("SET LOCAL search_path = pg_catalog, pg_temp")

@@ -1,0 +1,39 @@
+"""The space on the database's disk. It is read without the database, which stops answering when the disk is full."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from typing import Final
+
+from ...core.i18n.sentence import Sentence
+from ...errors import Finding
+
+#: Minimum free space, in bytes and as a fraction of the disk.
+MIN_FREE_BYTES: Final = 512 * 1024 * 1024
+MIN_FREE_FRACTION: Final = 0.05
+
+
+def free_bytes(data_directory: str) -> int | None:
+    """Return the free space; None if the directory is out of reach."""
+    try:
+        return shutil.disk_usage(data_directory).free
+    except OSError:
+        return None
+
+
+def check(data_directory: str) -> Iterator[Finding]:
+    """Yield a finding if the disk is nearly full. A directory that is unknown or out of reach has none."""
+    try:
+        usage = shutil.disk_usage(data_directory)
+    except OSError:
+        return
+    if usage.free < max(MIN_FREE_BYTES, MIN_FREE_FRACTION * usage.total):
+        yield Finding(
+            "database_disk",
+            Sentence("Only %(mb)s MB are free on the database's disk.", mb=usage.free // 10**6),
+            Sentence(
+                "Free some disk space: a full disk stops PostgreSQL. The WAL kept for an unreachable "
+                "gateway is on the same disk."
+            ),
+        )

@@ -1,0 +1,415 @@
+"""A decoder of PostgreSQL's logical replication messages (``pgoutput``, protocol version 1), without I/O.
+
+Every length is checked and trailing bytes are rejected. Malformed input only ever raises :class:`MalformedMessage`.
+Values are in text format. Messages are named as in PostgreSQL's manual.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from enum import Enum
+from typing import ClassVar, Final
+
+from ...core.i18n.sentence import Sentence
+from ...errors import ClusterError
+
+#: PostgreSQL allows 1600 columns in a table.
+MAX_COLUMNS: Final = 1600
+#: PostgreSQL allows 63 bytes in a name, unless it was compiled otherwise.
+MAX_NAME_LENGTH: Final = 1024
+#: Tables that one stream may describe.
+MAX_RELATIONS: Final = 100_000
+#: PostgreSQL's own bound of one value is 1 GiB.
+MAX_VALUE: Final = 1 << 30
+
+_EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
+_BEGIN: Final = struct.Struct(">QqI")
+_COMMIT: Final = struct.Struct(">BQQq")
+_U16: Final = struct.Struct(">H")
+_U32: Final = struct.Struct(">I")
+_U64: Final = struct.Struct(">Q")
+_COLUMN: Final = struct.Struct(">Ii")
+_TRUNCATE: Final = struct.Struct(">IB")
+_MESSAGE: Final = struct.Struct(">BQ")
+
+
+class MalformedMessage(ClusterError):
+    """A message violates the replication protocol."""
+
+    code: ClassVar[str] = "replication_protocol"
+
+    def __init__(self, what: str) -> None:
+        super().__init__(
+            Sentence("PostgreSQL's replication stream could not be read: %(what)s.", what=what),
+            Sentence("Check that both gateways run PostgreSQL 15 or newer and the same firmware."),
+        )
+
+
+class Unchanged(Enum):
+    """An unchanged TOASTed value, which PostgreSQL omits from an update."""
+
+    UNCHANGED = "unchanged"
+
+    def __repr__(self) -> str:
+        return "UNCHANGED"
+
+
+UNCHANGED: Final = Unchanged.UNCHANGED
+#: One value of a row: text, NULL, or not sent because unchanged.
+Value = str | None | Unchanged
+#: One row, a value for each column of its relation.
+Row = tuple[Value, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Begin:
+    """Start of a transaction. ``final_lsn`` is where its commit record starts."""
+
+    final_lsn: int
+    committed_at: datetime
+    xid: int
+
+
+@dataclass(frozen=True, slots=True)
+class Commit:
+    """End of a transaction. A subscriber that has applied it is at or beyond ``end_lsn``."""
+
+    commit_lsn: int
+    end_lsn: int
+    committed_at: datetime
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """The transaction was replicated from this origin."""
+
+    lsn: int
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Column:
+    name: str
+    in_key: bool
+    type_id: int
+
+
+@dataclass(frozen=True, slots=True)
+class Relation:
+    """A published table: the columns that are sent, and which of them are its replica identity.
+
+    :param identity: ``d`` primary key, ``i`` a unique index, ``f`` the whole row, ``n`` none.
+    """
+
+    id: int
+    schema: str
+    table: str
+    identity: str
+    columns: tuple[Column, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Type:
+    id: int
+    schema: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Insert:
+    relation: Relation
+    new: Row
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """``old`` is the previous key (other columns NULL), the previous row with ``REPLICA IDENTITY FULL``, or None."""
+
+    relation: Relation
+    old: Row | None
+    new: Row
+
+
+@dataclass(frozen=True, slots=True)
+class Delete:
+    """``old`` is the key (other columns NULL), or the row with ``REPLICA IDENTITY FULL``."""
+
+    relation: Relation
+    old: Row
+
+
+@dataclass(frozen=True, slots=True)
+class Truncate:
+    relations: tuple[Relation, ...]
+    cascade: bool
+    restart_identity: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A message from ``pg_logical_emit_message``."""
+
+    transactional: bool
+    lsn: int
+    prefix: str
+    content: bytes
+
+
+Change = Insert | Update | Delete | Truncate
+AnyMessage = Begin | Commit | Origin | Relation | Type | Change | Message
+
+
+def lsn_to_int(text: str) -> int:
+    """Return the position that PostgreSQL writes as ``16/B374D848``.
+
+    :raises MalformedMessage: it is not of that form.
+    """
+    high, slash, low = text.partition("/")
+    digits = "0123456789abcdefABCDEF"
+    if not (slash and 1 <= len(high) <= 8 and 1 <= len(low) <= 8 and all(c in digits for c in high + low)):
+        raise MalformedMessage(Sentence("%(text)s is not a position in the write-ahead log", text=repr(text[:40])))
+    return int(high, 16) << 32 | int(low, 16)
+
+
+def int_to_lsn(position: int) -> str:
+    """Return a position as PostgreSQL writes it."""
+    return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
+
+
+def _moment(microseconds: int) -> datetime:
+    try:
+        return _EPOCH + timedelta(microseconds=microseconds)
+    except OverflowError:
+        raise MalformedMessage(Sentence("a commit time is out of range")) from None
+
+
+class Decoder:
+    """Decodes the messages of one stream in order, and remembers its relations.
+
+    :param wanted: returns how many leading columns of a table are needed; None for all. The rest of a new row is
+        neither decoded nor checked, which halves the time.
+    """
+
+    def __init__(self, wanted: Callable[[Relation], int] | None = None) -> None:
+        self._wanted = wanted
+        self._counts: dict[int, int] = {}
+        self._relations: dict[int, Relation] = {}
+        self._decoders: dict[int, Callable[[bytes], AnyMessage]] = {
+            ord("B"): self._begin,
+            ord("C"): self._commit,
+            ord("O"): self._origin,
+            ord("R"): self._relation,
+            ord("Y"): self._type,
+            ord("I"): self._insert,
+            ord("U"): self._update,
+            ord("D"): self._delete,
+            ord("T"): self._truncate,
+            ord("M"): self._message,
+        }
+
+    def decode(self, data: bytes | memoryview) -> AnyMessage:
+        """Decode one message.
+
+        :param data: compiled psycopg returns ``bytes``, the pure Python one a memoryview.
+        :raises MalformedMessage: it is invalid or refers to an unknown relation.
+        """
+        if not data:
+            raise MalformedMessage(Sentence("an empty message"))
+        data = bytes(data)
+        decoder = self._decoders.get(data[0])
+        if decoder is None:
+            raise MalformedMessage(Sentence("an unknown kind of message, %(data)s", data=f"{data[0]:#04x}"))
+        try:
+            return decoder(data)
+        except (struct.error, IndexError):
+            raise MalformedMessage(
+                Sentence("a message of kind %(data)s that ends too early", data=chr(data[0]))
+            ) from None
+        except UnicodeDecodeError:
+            raise MalformedMessage(
+                Sentence("a message of kind %(data)s whose text is not UTF-8", data=chr(data[0]))
+            ) from None
+
+    def decode_all(self, stream: Iterable[bytes | memoryview]) -> Iterator[AnyMessage]:
+        return map(self.decode, stream)
+
+    def _known(self, relation_id: int) -> Relation:
+        try:
+            return self._relations[relation_id]
+        except KeyError:
+            raise MalformedMessage(
+                Sentence("a change to the unknown table %(relation_id)s", relation_id=relation_id)
+            ) from None
+
+    @staticmethod
+    def _begin(data: bytes) -> Begin:
+        _ends(data, 1 + _BEGIN.size)
+        final_lsn, committed_at, xid = _BEGIN.unpack_from(data, 1)
+        return Begin(final_lsn, _moment(committed_at), xid)
+
+    @staticmethod
+    def _commit(data: bytes) -> Commit:
+        _ends(data, 1 + _COMMIT.size)
+        _flags, commit_lsn, end_lsn, committed_at = _COMMIT.unpack_from(data, 1)
+        return Commit(commit_lsn, end_lsn, _moment(committed_at))
+
+    @staticmethod
+    def _origin(data: bytes) -> Origin:
+        (lsn,) = _U64.unpack_from(data, 1)
+        name, position = _name(data, 9)
+        _ends(data, position)
+        return Origin(lsn, name)
+
+    def _relation(self, data: bytes) -> Relation:
+        (relation_id,) = _U32.unpack_from(data, 1)
+        schema, position = _name(data, 5)
+        table, position = _name(data, position)
+        identity = chr(data[position])
+        if identity not in "dnfi":
+            raise MalformedMessage(Sentence("an unknown replica identity %(identity)s", identity=repr(identity)))
+        count = _column_count(data, position + 1)
+        position += 3
+        columns = []
+        for _ in range(count):
+            flags = data[position]
+            name, position = _name(data, position + 1)
+            type_id, _modifier = _COLUMN.unpack_from(data, position)
+            position += _COLUMN.size
+            columns.append(Column(name, bool(flags & 1), type_id))
+        _ends(data, position)
+        # PostgreSQL leaves the schema out where it is pg_catalog.
+        relation = Relation(relation_id, schema or "pg_catalog", table, identity, tuple(columns))
+        if relation_id not in self._relations and len(self._relations) >= MAX_RELATIONS:
+            raise MalformedMessage(Sentence("more than %(limit)s tables", limit=MAX_RELATIONS))
+        self._relations[relation_id] = relation
+        if self._wanted is not None:
+            self._counts[relation_id] = self._wanted(relation)
+        return relation
+
+    @staticmethod
+    def _type(data: bytes) -> Type:
+        (type_id,) = _U32.unpack_from(data, 1)
+        schema, position = _name(data, 5)
+        name, position = _name(data, position)
+        _ends(data, position)
+        return Type(type_id, schema or "pg_catalog", name)
+
+    def _insert(self, data: bytes) -> Insert:
+        relation = self._known(_U32.unpack_from(data, 1)[0])
+        _marks(data, 5, b"N")
+        return Insert(relation, self._new(data, 6, relation))
+
+    def _update(self, data: bytes) -> Update:
+        relation = self._known(_U32.unpack_from(data, 1)[0])
+        position = 5
+        old = None
+        if data[5] in b"KO":
+            old, position = _row(data, 6, relation)
+        _marks(data, position, b"N")
+        return Update(relation, old, self._new(data, position + 1, relation))
+
+    def _new(self, data: bytes, position: int, relation: Relation) -> Row:
+        """Return the row that ends a message."""
+        if self._wanted is not None:
+            return _row(data, position, relation, self._counts[relation.id])[0]
+        new, position = _row(data, position, relation)
+        _ends(data, position)
+        return new
+
+    def _delete(self, data: bytes) -> Delete:
+        relation = self._known(_U32.unpack_from(data, 1)[0])
+        _marks(data, 5, b"KO")
+        old, position = _row(data, 6, relation)
+        _ends(data, position)
+        return Delete(relation, old)
+
+    def _truncate(self, data: bytes) -> Truncate:
+        count, options = _TRUNCATE.unpack_from(data, 1)
+        _ends(data, 6 + 4 * count)
+        relations = tuple(self._known(_U32.unpack_from(data, 6 + 4 * index)[0]) for index in range(count))
+        return Truncate(relations, bool(options & 1), bool(options & 2))
+
+    @staticmethod
+    def _message(data: bytes) -> Message:
+        flags, lsn = _MESSAGE.unpack_from(data, 1)
+        prefix, position = _name(data, 1 + _MESSAGE.size)
+        (length,) = _U32.unpack_from(data, position)
+        position += 4
+        _ends(data, position + length)
+        return Message(bool(flags & 1), lsn, prefix, data[position : position + length])
+
+
+def _ends(data: bytes, position: int) -> None:
+    if len(data) != position:
+        raise MalformedMessage(
+            Sentence(
+                "a message of kind %(data)s with %(count)s bytes instead of %(position)s",
+                data=chr(data[0]),
+                count=len(data),
+                position=position,
+            )
+        )
+
+
+def _marks(data: bytes, position: int, allowed: bytes) -> None:
+    if data[position] not in allowed:
+        raise MalformedMessage(
+            Sentence(
+                "a message of kind %(data)s with the row marker %(marker)s",
+                data=chr(data[0]),
+                marker=f"{data[position]:#04x}",
+            )
+        )
+
+
+def _name(data: bytes, position: int) -> tuple[str, int]:
+    end = data.find(b"\0", position, position + MAX_NAME_LENGTH + 1)
+    if end < 0:
+        raise MalformedMessage(Sentence("a message of kind %(data)s with an unterminated name", data=chr(data[0])))
+    return data[position:end].decode(), end + 1
+
+
+def _column_count(data: bytes, position: int) -> int:
+    count: int = _U16.unpack_from(data, position)[0]
+    if count > MAX_COLUMNS:
+        raise MalformedMessage(Sentence("a row of %(count)s columns", count=count))
+    return count
+
+
+def _row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
+    """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
+    count = _column_count(data, position)
+    if count != len(relation.columns):
+        raise MalformedMessage(
+            Sentence(
+                "a row of %(count)s columns for %(table)s, which has %(columns)s",
+                count=count,
+                table=relation.table,
+                columns=len(relation.columns),
+            )
+        )
+    position += 2
+    total = len(data)
+    values: list[Value] = []
+    for _ in range(min(count, max_columns)):
+        kind = data[position]
+        if kind == 0x74:  # t: text
+            start = position + 5
+            position = start + int.from_bytes(data[position + 1 : start])
+            if position > total or position - start > MAX_VALUE:
+                raise MalformedMessage(
+                    Sentence("a value of %(table)s that extends beyond its message", table=relation.table)
+                )
+            values.append(data[start:position].decode())
+        elif kind == 0x6E:  # n: NULL
+            values.append(None)
+            position += 1
+        elif kind == 0x75:  # u: unchanged
+            values.append(UNCHANGED)
+            position += 1
+        else:
+            raise MalformedMessage(Sentence("a value of the unknown kind %(kind)s", kind=f"{kind:#04x}"))
+    return tuple(values), position

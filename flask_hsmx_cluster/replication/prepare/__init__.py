@@ -1,0 +1,1 @@
+"""Preparing a server for replication, and checking that it is fit."""

@@ -1,0 +1,59 @@
+"""Logs in as the host does. Its pooled sessions hide a refused login until it needs a new one, as after a takeover."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict
+
+from ...core.i18n.sentence import Sentence
+from ...errors import Finding
+from ..postgres.connections import CONNECT_TIMEOUT_S
+
+#: Refusals that the host meets too. Others may be due to the agent's system user or environment.
+_REFUSAL: Final = re.compile(
+    r"FATAL:\s+((pg_hba.conf rejects|no pg_hba.conf entry|password authentication failed|permission denied for"
+    r'|role "[^"]*" is not permitted to log in).{0,200})'
+)
+
+
+class HostLogin:
+    """Tests the login in an SQLAlchemy URL."""
+
+    def __init__(self, url: str) -> None:
+        self._dsn = re.sub(r"^(postgresql)\+\w+:", r"\1:", url)
+        #: The last attempt showed nothing. The server logs each one, so the next waits until this is cleared.
+        self.inconclusive = False
+        self._has_worked = False
+
+    @property
+    def role(self) -> str:
+        """The role in the URL; "" if it names none or cannot be read."""
+        try:
+            return str(conninfo_to_dict(self._dsn).get("user", ""))
+        except psycopg.Error:
+            return ""
+
+    def findings(self) -> Iterator[Finding]:
+        """Yield a finding if the server refuses the host."""
+        if self.inconclusive:
+            return
+        try:
+            if self.role:  # else the role is named after the host's system user
+                psycopg.connect(
+                    self._dsn, connect_timeout=CONNECT_TIMEOUT_S, application_name="hsmx_cluster audit"
+                ).close()
+                self._has_worked = True
+        except psycopg.Error as error:
+            # A configured URL only has to name the database. Its password may never have been right.
+            self.inconclusive = "authentication failed" in str(error) and not self._has_worked
+            refusal = _REFUSAL.search(str(error))
+            if refusal and not self.inconclusive:
+                yield Finding(
+                    "database_login",
+                    Sentence("The firmware cannot log in to its database: %(why)s.", why=refusal[1]),
+                    Sentence("Correct pg_hba.conf or the firmware's role."),
+                )

@@ -1,0 +1,76 @@
+"""Answers the requests that need no configuration, because they also come before a cluster exists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ...core.i18n.sentence import Sentence
+from ...core.rpc.dispatch import handles
+from .. import worker_api
+from ..api import ExpandedScope
+from ..postgres import identity, stored_tables
+from ..postgres.connections import Connection, connect, failures
+from ..scope.scope import Scope
+from . import row_counts, table_checks
+from .prepare import renew_secrets
+from .requirements import survey
+
+
+class DatabaseInspector:
+    """Opens a connection for each request, with the DSN that the request names."""
+
+    @handles(worker_api.GetServerInfo)
+    def get_server_info(self, request: worker_api.GetServerInfo) -> worker_api.ServerInfo:
+        with connect(request.dsn) as connection:
+            row = connection.execute(
+                "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
+            ).fetchone()
+            system = identity.system_id(connection)
+        assert row is not None
+        port, database, version = row
+        return {
+            "port": port,
+            "database": database,
+            "version": version,
+            "system": system,
+            "certificate": request.certificate,
+        }
+
+    @handles(worker_api.SurveyDatabase)
+    def survey_database(self, request: worker_api.SurveyDatabase) -> worker_api.SurveyJson:
+        with connect(request.dsn) as connection:
+            return survey(connection, Scope.from_json(request.scope), request.listen)
+
+    @handles(worker_api.RenewSecrets)
+    def renew_secrets(self, request: worker_api.RenewSecrets) -> None:
+        with connect(request.dsn) as connection:
+            renew_secrets(connection, Path(request.path))
+
+    @handles(worker_api.CountRows)
+    def count_rows(self, request: worker_api.CountRows) -> worker_api.RowCounts:
+        with _open_scope(request) as (connection, scope):
+            return {"rows": row_counts.count_rows(connection, scope)}
+
+    @handles(worker_api.GetLayouts)
+    def get_layouts(self, request: worker_api.GetLayouts) -> worker_api.LayoutList:
+        with _open_scope(request) as (connection, scope):
+            layouts = table_checks.declared_layouts(connection, scope)
+        return {"layouts": [layout.to_dict() for name, layout in layouts.items() if name in request.names]}
+
+    @handles(worker_api.ExpandScope)
+    def expand_scope(self, request: worker_api.ExpandScope) -> ExpandedScope:
+        with _open_scope(request) as (connection, scope):
+            return {"scope": table_checks.expand_patterns(connection, scope).to_json()}
+
+    @handles(worker_api.ListStillShared)
+    def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:
+        with _open_scope(request) as (connection, scope):
+            return {"tables": stored_tables.still_shared(connection, scope, request.node_id, request.peer_id)}
+
+
+@contextmanager
+def _open_scope(request: worker_api.ScopedLogin) -> Iterator[tuple[Connection, Scope]]:
+    with connect(request.dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
+        yield connection, Scope.from_json(request.scope)

@@ -1,0 +1,310 @@
+"""Preflight checks of both databases. As in :mod:`...settings.checks`, facts are collected first, then evaluated.
+
+``docs/database.md`` lists the requirements for PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Annotated, TypedDict
+
+from ...core.i18n.sentence import Sentence, joined
+from ...core.rpc.http_client import PeerRoute
+from ...core.values import PortNumber, Text, between, matches, max_length, printable, read
+from ...errors import ClusterError, Finding, cause_of
+from ..scope.scope import MAX_TABLES
+from ..scope.table_schema import Layout, compare_layouts
+from ..worker_api import SurveyJson
+
+#: Disk space that must remain free after the copy, bytes.
+SPARE_BYTES = 256 * 1024 * 1024
+#: Timeout of the port probe, s.
+PORT_TIMEOUT_S = 2.0
+#: Tables that are named in one finding, and tables whose layout is asked for.
+MAX_NAMES_SHOWN = 8
+MAX_LAYOUTS = 32
+_MAX_FINDINGS = 500
+#: PostgreSQL's SSLRequest: answered with one byte, before any login. ``S``: it speaks TLS.
+_TLS_REQUEST = bytes.fromhex("0000000804d2162f")
+_Size = Annotated[int, between(0, 2**62)]
+_Sentence = Annotated[str, printable(1000)]
+
+
+class _ReportedFinding(TypedDict):
+    key: Text
+    text: _Sentence
+    remedy: _Sentence
+    blocking: bool
+
+
+class _ReportedFacts(TypedDict):
+    """The bounds of the :class:`SurveyedDatabase` that the other gateway sends."""
+
+    port: PortNumber
+    version: Annotated[int, between(0, 10**7)]
+    system: Annotated[Text, matches("[0-9]+")]
+    tables: Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)]
+    shared_bytes: _Size
+    free_bytes: _Size | None
+    findings: list[_ReportedFinding]
+
+
+@dataclass(frozen=True)
+class SurveyedDatabase:
+    """A gateway's report about its database.
+
+    :param version: as PostgreSQL counts, for example 150012.
+    :param system: a numeric identifier; see :func:`with_node_identity`.
+    :param tables: digests of each shared table's declaration and layout; "" if it is missing.
+    :param shared_bytes: size of the shared tables.
+    :param free_bytes: free disk space; None if that is not known.
+    :param findings: obstacles to replication.
+    """
+
+    port: int
+    version: int
+    system: str
+    tables: Mapping[str, tuple[str, str]]
+    shared_bytes: int
+    free_bytes: int | None
+    findings: tuple[Finding, ...] = ()
+
+    def to_dict(self) -> SurveyJson:
+        return SurveyJson(
+            port=self.port,
+            version=self.version,
+            system=self.system,
+            tables={name: list(digests) for name, digests in self.tables.items()},
+            shared_bytes=self.shared_bytes,
+            free_bytes=self.free_bytes,
+            findings=[finding.as_dict() for finding in self.findings],
+        )
+
+    @classmethod
+    def from_dict(cls, data: object) -> SurveyedDatabase:
+        """Return facts from their dict form.
+
+        :raises ValueError: they are malformed.
+        """
+        try:
+            database = read(_ReportedFacts, data)
+        except ValueError as error:
+            raise ValueError(f"facts of a database are malformed: {error}") from None
+        findings = tuple(Finding(**entry) for entry in database["findings"][:_MAX_FINDINGS])
+        return cls(
+            database["port"],
+            database["version"],
+            database["system"],
+            database["tables"],
+            database["shared_bytes"],
+            database["free_bytes"],
+            findings,
+        )
+
+
+def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> SurveyedDatabase | None:
+    """Return facts that name the gateway instead of its server.
+
+    Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
+    if both gateways report the same.
+    """
+    return None if database is None else replace(database, system=str(int(node_id[:16], 16)))
+
+
+def unreachable_database(error: ClusterError) -> SurveyedDatabase:
+    """Return the facts of a database that does not answer."""
+    finding = Finding(
+        "database_silent",
+        error.message,
+        error.remedy or Sentence("Check that PostgreSQL is running, and check its log."),
+    )
+    return SurveyedDatabase(5432, 0, "0", {}, 0, None, (finding,))
+
+
+@dataclass(frozen=True)
+class GatewayData:
+    """A gateway's name and database facts.
+
+    :param database: None where its database is not prepared, and so not shared.
+    """
+
+    name: str
+    database: SurveyedDatabase | None
+
+
+def check_own(gateway: GatewayData) -> Iterator[Finding]:
+    """Yield a gateway's own findings, labelled with its name."""
+    for finding in gateway.database.findings if gateway.database else ():
+        yield replace(
+            finding,
+            text=joined([gateway.name, finding.text], ": "),
+            remedy=Sentence("On %(name)s: %(remedy)s", name=gateway.name, remedy=finding.remedy),
+        )
+
+
+def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
+    """Check that the joiner's database can become a replica of the creator's."""
+    joiner_database = joiner.database
+    creator_database = creator.database
+    if joiner_database is None and creator_database is None:
+        return
+    if joiner_database is None or creator_database is None:
+        unprepared, prepared = (joiner, creator) if joiner_database is None else (creator, joiner)
+        yield Finding(
+            "database_not_shared",
+            Sentence(
+                "%(name)s shares its database, but the database of %(unprepared)s is not prepared for replication.",
+                name=prepared.name,
+                unprepared=unprepared.name,
+            ),
+            Sentence("Run `flask cluster database prepare` as root on %(name)s, then try again.", name=unprepared.name),
+        )
+        return
+    if not joiner_database.version or not creator_database.version:
+        return  # an unreachable database is already reported
+    if joiner_database.version // 10000 != creator_database.version // 10000:
+        yield Finding(
+            "database_versions_differ",
+            Sentence(
+                "%(name)s has PostgreSQL %(version)s, and %(creator)s has PostgreSQL %(there)s.",
+                name=joiner.name,
+                version=joiner_database.version // 10000,
+                creator=creator.name,
+                there=creator_database.version // 10000,
+            ),
+            Sentence("The two versions work together. Install the same version on both gateways soon."),
+            blocking=False,
+        )
+    yield from check_scopes(
+        joiner.name, _declaration_digests(joiner_database), creator.name, _declaration_digests(creator_database)
+    )
+    yield from _check_disk_space(joiner.name, joiner_database, creator_database)
+
+
+def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]) -> Iterator[Finding]:
+    """Check that both gateways share the same tables, with the same declarations.
+
+    :param own: the digest of each table's declaration.
+    """
+    only = ((own_name, own.keys() - peer.keys()), (peer_name, peer.keys() - own.keys()))
+    descriptions = [
+        Sentence("only %(name)s shares %(tables)s", name=name, tables=listed(tables)) for name, tables in only if tables
+    ]
+    if otherwise := {name for name in own.keys() & peer.keys() if own[name] != peer[name]}:
+        descriptions.append(Sentence("they declare %(tables)s differently", tables=listed(otherwise)))
+    if descriptions:
+        yield Finding(
+            "scopes_differ",
+            Sentence(
+                "%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
+                own_name=own_name,
+                peer_name=peer_name,
+                found=joined(descriptions, "; "),
+            ),
+            Sentence(
+                "Install the same firmware on both gateways and restart their agents. `flask cluster "
+                "coverage` shows what is shared."
+            ),
+        )
+
+
+def tables_that_differ(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
+    """Return the tables that both have and that look different, at most :data:`MAX_LAYOUTS`."""
+    names = sorted(own.tables.keys() & peer.tables.keys())
+    return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
+
+
+def check_layouts(
+    joiner: str, own: Mapping[str, Layout], creator: str, peer: Mapping[str, Layout]
+) -> Iterator[Finding]:
+    """Check that the joiner can store the creator's rows.
+
+    :param own: of the joiner, by name.
+    """
+    yield from compare_layouts(peer, own, creator, joiner)
+
+
+def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
+    """Probe the peer's PostgreSQL over each link. It answers although it accepts no login yet."""
+    for kind, route in routes.items():
+        if kind in ("sync", "backup") and (why := _silent(route, port)):
+            link = Sentence("sync link") if kind == "sync" else Sentence("backup link")
+            yield Finding(
+                "database_unreachable",
+                Sentence(
+                    "The database of %(name)s cannot be reached at %(remote)s, TCP port %(port)s, over "
+                    "the %(link)s: %(why)s.",
+                    name=name,
+                    remote=route.remote,
+                    port=port,
+                    link=link,
+                    why=why,
+                ),
+                Sentence(
+                    "Allow %(local)s to reach TCP port %(port)s in the firewall of %(name)s. To make "
+                    "PostgreSQL listen on that address, run `flask cluster database prepare --listen "
+                    "%(remote)s`.",
+                    local=route.local,
+                    port=port,
+                    name=name,
+                    remote=route.remote,
+                ),
+            )
+
+
+def listed(names: Sequence[str] | set[str]) -> str:
+    """Return the first few names as a list in words."""
+    ordered = sorted(name.removeprefix("public.") for name in names)
+    first_names = ", ".join(ordered[:MAX_NAMES_SHOWN])
+    more = len(ordered) - MAX_NAMES_SHOWN
+    return Sentence("%(names)s and %(n)s more", names=first_names, n=more) if more > 0 else first_names
+
+
+def parse_layouts(data: object) -> dict[str, Layout]:
+    """Parse the peer's table layouts, by name.
+
+    :raises ValueError: they are malformed.
+    """
+    if not isinstance(data, list) or len(data) > MAX_LAYOUTS:
+        raise ValueError("layouts are malformed")
+    return {layout.name: layout for layout in map(Layout.from_dict, data)}
+
+
+def _check_disk_space(name: str, joiner: SurveyedDatabase, creator: SurveyedDatabase) -> Iterator[Finding]:
+    """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
+    needed = 2 * creator.shared_bytes + joiner.shared_bytes + SPARE_BYTES
+    if joiner.free_bytes is not None and joiner.free_bytes < needed:
+        yield Finding(
+            "database_space",
+            Sentence(
+                "%(name)s has %(free_bytes)s free for its database, but the initial copy may need %(needed)s.",
+                name=name,
+                free_bytes=_format_megabytes(joiner.free_bytes),
+                needed=_format_megabytes(needed),
+            ),
+            Sentence("Free some disk space on %(name)s, or move its PostgreSQL to a larger disk.", name=name),
+        )
+
+
+def _format_megabytes(size: int) -> str:
+    return f"{size // 1_000_000} MB"
+
+
+def _declaration_digests(database: SurveyedDatabase) -> dict[str, str]:
+    return {name: declared for name, (declared, _looks) in database.tables.items()}
+
+
+def _layouts_differ(own: str, peer: str) -> bool:
+    return bool(own and peer) and own != peer
+
+
+def _silent(route: PeerRoute, port: int) -> str:
+    try:
+        with socket.create_connection((route.remote, port), PORT_TIMEOUT_S, (route.local, 0)) as connection:
+            connection.sendall(_TLS_REQUEST)
+            answer = connection.recv(1)
+    except OSError as error:
+        return cause_of(error)
+    return "" if answer == b"S" else Sentence("the server there is not PostgreSQL with TLS")

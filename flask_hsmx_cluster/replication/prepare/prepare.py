@@ -1,0 +1,508 @@
+"""Prepares a stock PostgreSQL for the cluster, and undoes that. Both can be rerun after an interruption."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypedDict
+
+import psycopg
+from psycopg import sql
+from psycopg.conninfo import make_conninfo
+
+from ...core.i18n.sentence import Sentence
+from ...core.values import Address, write
+from ...errors import ChecksFailed
+from ..config import Credentials
+from ..postgres.connections import (
+    CONNECT_TIMEOUT_S,
+    Connection,
+    DatabaseFailure,
+    data_file,
+    failures,
+    fetch_one,
+    read_file,
+    reload_configuration,
+    remove_file,
+    write_file,
+)
+from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
+from ..storage import archived_copies
+from . import commit_defaults, server_certificate
+from .access import (
+    PEER_CERTIFICATE,
+    admitted_addresses,
+    parse_addresses,
+    remove_access,
+    set_password,
+    validate_database_name,
+    write_access,
+)
+from .requirements import (
+    RECEIVER_TIMEOUT,
+    ROLE_SETTINGS,
+    SETTINGS,
+    Setting,
+    check_server,
+    classify_setting,
+    listen_setting,
+    missing_role_settings,
+    read_settings,
+    required_settings,
+)
+from .server_certificate import CertificateFiles, key_matches_certificate, new_certificate
+
+#: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
+ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
+#: The comment on the agent's role has a copy of that file, which a major upgrade leaves behind.
+_ORIGINALS_COPY = "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_roles WHERE rolname = %s"
+_AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
+#: Versions 0.1 and 0.2 turned this on without need. It makes PostgreSQL 18 log each row that replication changes.
+COMMIT_TIMESTAMPS = "track_commit_timestamp"
+#: Timeout of a configuration reload.
+RELOAD_TIMEOUT_S = 5.0
+# Role attributes. The agent's are explained in docs/database.md.
+_ROLES = {
+    AGENT_ROLE: "LOGIN SUPERUSER",
+    # Row security would hide rows from a copy. The role can read them in the WAL anyway.
+    PEER_ROLE: "LOGIN REPLICATION BYPASSRLS NOSUPERUSER NOCREATEROLE NOCREATEDB",
+    # An apply worker needs LOGIN, and refuses tables whose row security applies to it. pg_hba.conf rejects clients.
+    APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
+}
+
+
+@dataclass(frozen=True)
+class Change:
+    """One change. ``restart`` means that it only takes effect after a restart."""
+
+    what: str
+    before: str
+    after: str
+    restart: bool = False
+
+
+class ChangeJson(TypedDict):
+    what: str
+    before: str
+    after: str
+    restart: bool
+
+
+class PreparationJson(TypedDict):
+    changes: list[ChangeJson]
+    restart: bool
+
+
+@dataclass(frozen=True)
+class Preparation:
+    """The result of :func:`prepare`. ``restart`` also covers changes still pending from earlier runs."""
+
+    changes: tuple[Change, ...]
+    restart: bool
+    credentials: Credentials = field(repr=False)
+
+    def as_dict(self) -> PreparationJson:
+        """Serialise for ``--json``, without the credentials."""
+        return {"changes": write(self.changes), "restart": self.restart}
+
+
+def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> Preparation:
+    """Prepare the server to share the connected database. Idempotent.
+
+    :param connection: a superuser's autocommit connection to the host's database.
+    :param listen: local link addresses to add to ``listen_addresses``.
+    :param stored: earlier credentials, reused if they still work.
+    :raises ChecksFailed: the server is unsuitable.
+    :raises RequestRefused: an address or the database's name is invalid.
+    :raises DatabaseFailure: the server refused; a later run continues from there.
+    """
+    addresses = parse_addresses(listen)
+    database = validate_database_name(connection.info.dbname)
+    if findings := list(check_server(connection)):
+        raise ChecksFailed(findings)
+    changes: list[Change] = []
+    certificate = _ensure_certificate(connection, changes)
+    reverted = _revert_commit_timestamps(connection, changes)
+    _set_commit_defaults(connection, changes)
+    restart = _correct_settings(connection, addresses, changes) or reverted
+    make_roles(connection, changes)
+    _save_originals(connection, _load_originals(connection))  # now the role can take its copy
+    if write_access(connection, admitted_addresses(connection) or ()):
+        changes.append(
+            Change(
+                "pg_hba.conf",
+                "",
+                f"{AGENT_ROLE} only over the Unix socket, {PEER_ROLE} from no address until the gateways are paired",
+            )
+        )
+    dsn = _ensure_agent_login(connection, database, stored, changes)
+    return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
+
+
+def bring_up_to_date(connection: Connection) -> None:
+    """Update an older version's preparation. Replication needs no restart for that."""
+    make_roles(connection, [])
+    with suppress(DatabaseFailure):  # the audit names a server that refuses ALTER SYSTEM
+        if originals := _load_originals(connection):
+            _save_originals(connection, originals)
+        move_certificate(connection)
+        _set_commit_defaults(connection, [])
+        _revert_commit_timestamps(connection, [])
+        if classify_setting(RECEIVER_TIMEOUT, read_settings(connection)) == "wrong":
+            change_settings(connection, {RECEIVER_TIMEOUT.name: RECEIVER_TIMEOUT.value})
+            reload_configuration(connection)
+
+
+# ---- certificate ----
+
+
+def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
+    """Give the server the cluster's certificate, a new one unless it has one; return it."""
+    former = server_certificate.locate(connection)
+    certificate, key = former.read(connection)
+    is_new = not key_matches_certificate(certificate, key)  # also after a crash between writing the two
+    if is_new:
+        certificate, key = new_certificate()
+    files = _install_certificate(connection, former, certificate, key)
+    if is_new:
+        changes.append(Change(files.certificate, "", "a new self-signed certificate, which the other gateway pins"))
+    elif files != former:
+        changes.append(Change("ssl_cert_file", former.certificate, files.certificate))
+    return certificate.decode()
+
+
+def move_certificate(connection: Connection) -> None:
+    """Move the certificate of a prepared server to where a major upgrade keeps it."""
+    if former := server_certificate.configured_files(connection):
+        certificate, key = former.read(connection)
+        if key_matches_certificate(certificate, key):
+            _install_certificate(connection, former, certificate, key)
+
+
+def _install_certificate(
+    connection: Connection, former: CertificateFiles, certificate: bytes, key: bytes
+) -> CertificateFiles:
+    files = server_certificate.store(connection, certificate, key)
+    # PostgreSQL's default names are set too, because pg_upgradecluster overwrites them in postgresql.conf.
+    if not files.settings.items() <= _read_auto_conf(connection).items():
+        change_settings(connection, files.settings)
+        _reload_and_wait(connection)
+    if files != former:
+        _remove_files(connection, [former.key, former.certificate])
+    return files
+
+
+def renew_secrets(connection: Connection, path: Path) -> None:
+    """Rotate the server's certificate and the agent's password, which are stored at ``path``.
+
+    An interruption may leave TLS off or the password outdated; :func:`prepare` repairs both.
+    """
+    stored = Credentials.load(path)
+    if stored is None:
+        return
+    certificate, key = new_certificate()
+    with failures(Sentence("The database's certificate cannot be renewed")):
+        # The server would not start with a mismatched pair. While running, it keeps the old certificate.
+        change_settings(connection, {"ssl": "off"})
+        server_certificate.locate(connection).write(connection, certificate, key)
+        change_settings(connection, {"ssl": "on"})
+        connection.execute("SELECT pg_reload_conf()")
+    password = secrets.token_urlsafe(32)
+    with connection.transaction():  # keeps the old password if the disk is full
+        set_password(connection, AGENT_ROLE, password)
+        Credentials(make_conninfo(stored.dsn, password=password), certificate.decode()).save(path)
+
+
+# ---- settings ----
+
+
+def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
+    """Change settings with ``ALTER SYSTEM``, recording their original values first."""
+    present = _read_auto_conf(connection)
+    former = _load_originals(connection)
+    _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
+    for name, value in values.items():
+        _alter_system(connection, name, value)
+
+
+def _restore_settings(connection: Connection) -> dict[str, str]:
+    """Restore the original settings, and return the values that were replaced.
+
+    Settings without which the server would not start with third-party replication slots are kept.
+    """
+    present = _read_auto_conf(connection)
+    former = _load_originals(connection)
+    if former:
+        _save_originals(connection, former)
+    kept = (
+        {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
+    )
+    # Leaving a cluster leaves this empty entry behind.
+    if present.get("synchronous_standby_names") == "":
+        former["synchronous_standby_names"] = None
+    changed = {
+        name: present[name]
+        for name, value in former.items()
+        if name in present and present[name] != value and name not in kept
+    }
+    for name in changed:
+        _alter_system(connection, name, former[name])
+    return changed
+
+
+def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> bool:
+    """Restore :data:`COMMIT_TIMESTAMPS` if an older version turned it on; return whether it did."""
+    if _read_auto_conf(connection).get(COMMIT_TIMESTAMPS) != "on":
+        return False
+    originals = _load_originals(connection)
+    if COMMIT_TIMESTAMPS not in originals:
+        return False
+    original = originals.pop(COMMIT_TIMESTAMPS)
+    _alter_system(connection, COMMIT_TIMESTAMPS, original)
+    _save_originals(connection, originals)  # from now on the setting is the host's
+    changes.append(Change(COMMIT_TIMESTAMPS, "on", original or "as in postgresql.conf", restart=True))
+    return True
+
+
+def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
+    waits = commit_defaults.has_default_commit_mode(connection)
+    if waits or _has_commit_defaults(connection):  # a database that was created anew has lost its value
+        with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)):
+            commit_defaults.set_overrides(connection)
+    if waits:
+        change_settings(connection, {commit_defaults.SETTING: commit_defaults.LOCAL})
+        reload_configuration(connection)
+        changes.append(Change(commit_defaults.SETTING, "on", "on in this database, local elsewhere and for postgres"))
+
+
+def _has_commit_defaults(connection: Connection) -> bool:
+    name = commit_defaults.SETTING
+    return name in _load_originals(connection) and _read_auto_conf(connection).get(name) == commit_defaults.LOCAL
+
+
+def _read_auto_conf(connection: Connection) -> dict[str, str]:
+    with failures(Sentence("PostgreSQL's settings cannot be read")):
+        return dict(connection.execute(_AUTO_CONF).fetchall())
+
+
+def _load_originals(connection: Connection) -> dict[str, str | None]:
+    content = read_file(connection, data_file(connection, ORIGINAL_SETTINGS))
+    if content is not None:
+        return dict(json.loads(content))
+    with suppress(TypeError, ValueError):  # there is no role, or its comment is not the copy
+        return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
+    present = _read_auto_conf(connection)
+    files = server_certificate.configured_files(connection)
+    if files is None:
+        return {}
+    # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
+    released = {setting.name: setting.value for setting in SETTINGS}
+    released |= {"wal_receiver_timeout": "3s", COMMIT_TIMESTAMPS: "on", **files.settings}
+    return {name: None for name, value in released.items() if present.get(name) == value}
+
+
+def _save_originals(connection: Connection, former: Mapping[str, str | None]) -> None:
+    path = data_file(connection, ORIGINAL_SETTINGS)
+    content = json.dumps(former, indent=2)
+    if read_file(connection, path) != content.encode():
+        write_file(connection, path, content.encode())
+    if fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE) not in (None, content):
+        connection.execute(sql.SQL("COMMENT ON ROLE {} IS {}").format(sql.Identifier(AGENT_ROLE), content))
+
+
+def _alter_system(connection: Connection, name: str, value: str | None) -> None:
+    setting = sql.Identifier(name)
+    with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=name)):
+        if value is None:
+            connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
+        else:
+            connection.execute(sql.SQL("ALTER SYSTEM SET {} = {}").format(setting, sql.Literal(value)))
+
+
+def _correct_settings(connection: Connection, listen: Sequence[Address], changes: list[Change]) -> bool:
+    """Correct unsuitable settings; return whether a restart is needed."""
+    present = read_settings(connection)
+    value, waiting = present["listen_addresses"]
+    wanted = [listen_setting(waiting or value, listen), *required_settings(connection)]
+    wrong = [setting for setting in wanted if classify_setting(setting, present) == "wrong"]
+    change_settings(connection, {setting.name: setting.value for setting in wrong})
+    changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
+    states = reload_until_applied(connection, wanted)
+    if refused := [name for name, setting_state in states.items() if setting_state == "wrong"]:
+        raise DatabaseFailure(
+            Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
+            Sentence("Check whether the server's command line overrides it, and check the PostgreSQL log."),
+        )
+    return "waits" in states.values()
+
+
+def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
+    """Reload the configuration, and return the state of each setting."""
+    reload_configuration(connection)
+    deadline = time.monotonic() + RELOAD_TIMEOUT_S
+    while True:
+        present = read_settings(connection)
+        states = {setting.name: classify_setting(setting, present) for setting in wanted}
+        if "wrong" not in states.values() or time.monotonic() > deadline:
+            return states
+        time.sleep(0.02)
+
+
+def _reload_and_wait(connection: Connection) -> None:
+    """Reload the configuration, and wait until this session has it."""
+    loaded_at = fetch_one(connection, "SELECT pg_conf_load_time()")
+    reload_configuration(connection)
+    deadline = time.monotonic() + RELOAD_TIMEOUT_S
+    while fetch_one(connection, "SELECT pg_conf_load_time()") == loaded_at:
+        if time.monotonic() > deadline:
+            raise DatabaseFailure(
+                Sentence("PostgreSQL does not reload its configuration."), Sentence("Check the PostgreSQL log.")
+            )
+        time.sleep(0.02)
+
+
+# ---- roles ----
+
+
+def make_roles(connection: Connection, changes: list[Change]) -> None:
+    """Create the cluster's roles, or correct their attributes."""
+    right = {
+        AGENT_ROLE: "rolcanlogin AND rolsuper",
+        PEER_ROLE: "rolcanlogin AND rolreplication AND rolbypassrls AND NOT (rolsuper OR rolcreaterole OR rolcreatedb)",
+        APPLY_ROLE: "rolcanlogin AND rolbypassrls AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
+    }
+    for role, attributes in _ROLES.items():
+        with failures(Sentence("The role %(role)s cannot be created", role=role)):
+            good = fetch_one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
+            if good:
+                continue
+            verb = "CREATE" if good is None else "ALTER"
+            connection.execute(sql.SQL(f"{verb} ROLE {{}} {attributes}").format(sql.Identifier(role)))
+        changes.append(Change(f"role {role}", "" if good is None else "other attributes", attributes))
+    _correct_role_settings(connection, changes)
+
+
+def _correct_role_settings(connection: Connection, changes: list[Change]) -> None:
+    with failures(Sentence("The settings of the cluster's roles cannot be changed")):
+        for role, name in missing_role_settings(connection):
+            value = ROLE_SETTINGS[role][name]
+            connection.execute(
+                sql.SQL("ALTER ROLE {} SET {} = {}").format(
+                    sql.Identifier(role), sql.Identifier(name), sql.Literal(value)
+                )
+            )
+            changes.append(Change(f"{name} of the role {role}", "", value))
+
+
+def _ensure_agent_login(
+    connection: Connection, database: str, stored: Credentials | None, changes: list[Change]
+) -> str:
+    """Return the agent's connection string, with the stored password if that still works, else with a new one."""
+    sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
+    if not sockets.startswith("/"):
+        raise DatabaseFailure(
+            Sentence("PostgreSQL has no Unix socket in a directory."), Sentence("Set unix_socket_directories.")
+        )
+    base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
+    if stored is not None and _dsn_matches(stored.dsn, base) and _can_connect(stored.dsn):
+        return stored.dsn
+    password = secrets.token_urlsafe(32)
+    set_password(connection, AGENT_ROLE, password)
+    changes.append(Change(f"password of {AGENT_ROLE}", "", "a new password, known only to the agent"))
+    return make_conninfo(**base, password=password)
+
+
+def _dsn_matches(dsn: str, base: Mapping[str, object]) -> bool:
+    try:
+        parameters = psycopg.conninfo.conninfo_to_dict(dsn)
+    except psycopg.Error:
+        return False  # an invalid DSN is replaced
+    return all(str(parameters.get(key)) == str(value) for key, value in base.items())
+
+
+def _can_connect(dsn: str) -> bool:
+    try:
+        psycopg.connect(dsn, connect_timeout=CONNECT_TIMEOUT_S).close()
+    except psycopg.OperationalError:
+        return False
+    return True
+
+
+# ---- unprepare ----
+
+
+class RemovalJson(TypedDict):
+    removed: list[str]
+    kept: list[str]
+    restart: bool
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The result of :func:`unprepare`.
+
+    :param kept: schemas with archived copies, which now belong to the database's owner.
+    :param restart: the original settings need a restart.
+    """
+
+    removed: tuple[str, ...]
+    kept: tuple[str, ...]
+    restart: bool
+
+    def as_dict(self) -> RemovalJson:
+        """Serialise for ``--json``."""
+        return RemovalJson(removed=list(self.removed), kept=list(self.kept), restart=self.restart)
+
+
+def unprepare(connection: Connection) -> Removal:
+    """Remove the cluster's roles, access, settings and certificates, after the gateway has left.
+
+    :param connection: a superuser's autocommit connection to the host's database.
+    :raises DatabaseFailure: the server refused; a later run continues from there.
+    """
+    if originals := _load_originals(connection):
+        _save_originals(connection, originals)  # the role may have the only copy
+    files = server_certificate.locate(connection)
+    removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
+    if remove_access(connection):
+        removed.append("pg_hba.conf")
+    if commit_defaults.SETTING in originals:
+        commit_defaults.reset_overrides(connection)
+    removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
+    _reload_and_wait(connection)
+    # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
+    if not server_certificate.is_in_use(connection, files):
+        removed += _remove_files(connection, [files.key, files.certificate])
+    removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])  # a rerun needs the last one
+    restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
+    return Removal(
+        tuple(removed), tuple(archive["name"] for archive in archived_copies.list_archives(connection)), restart
+    )
+
+
+def _drop_role(connection: Connection, role: str) -> bool:
+    """Drop a role and end its sessions. Its archived copies pass to the database's owner."""
+    with failures(Sentence("The role %(role)s cannot be removed", role=role)):
+        if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
+            return False
+        owner = fetch_one(
+            connection, "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()"
+        )
+        name = sql.Identifier(role)
+        with connection.transaction():
+            connection.execute(sql.SQL("ALTER ROLE {} NOLOGIN").format(name))
+            connection.execute(sql.SQL("REASSIGN OWNED BY {} TO {}").format(name, sql.Identifier(owner)))
+            connection.execute(sql.SQL("DROP OWNED BY {}").format(name))
+            connection.execute(sql.SQL("DROP ROLE {}").format(name))
+        connection.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s", (role,))
+        return True
+
+
+def _remove_files(connection: Connection, names: Sequence[str]) -> list[str]:
+    """Remove files of the server, and return those that existed."""
+    return [name for name in names if remove_file(connection, data_file(connection, name))]

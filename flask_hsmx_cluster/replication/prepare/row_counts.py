@@ -1,0 +1,64 @@
+"""Counts the rows of the host's tables, without running its code as superuser."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+from typing import Final
+
+from psycopg import sql
+
+from ..postgres import owner_rights
+from ..postgres.catalog import Relation, SharedTable
+from ..postgres.connections import Connection
+from ..scope.scope import Scope
+from . import table_checks
+
+#: A larger table is estimated, bytes.
+MAX_COUNTED_BYTES = 32 * 1024 * 1024
+#: Tables that are left after this time are estimated, s.
+COUNT_TIMEOUT_S = 3.0
+
+_STATISTICS: Final = """
+SELECT pg_relation_size(oid), greatest(reltuples::int8, pg_stat_get_live_tuples(oid)) FROM pg_class WHERE oid = %s::oid
+"""
+_EXISTING: Final = b"""
+SELECT relation::oid, name,
+    coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree(relation)), pg_relation_size(relation)) > 0
+FROM unnest(%s::text[]) AS name, to_regclass(name) AS relation WHERE relation IS NOT NULL
+"""
+
+
+def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
+    """Return the number of rows in each shared table that exists. Its local rows count too."""
+    deadline = time.monotonic() + COUNT_TIMEOUT_S
+    tables = table_checks.tables_of(connection, table_checks.present_scope(connection, scope))
+    return {
+        f"{table.schema}.{table.name}": sum(
+            _count(connection, table, relation, deadline) for relation in table.relations if not relation.partitioned
+        )
+        for table in tables
+    }
+
+
+def tables_with_rows(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
+    """Return the quoted names whose table has a row. A table that its owner cannot read is judged by its size."""
+    tables = connection.execute(_EXISTING, (list(names),)).fetchall()
+    has_rows = {name: has_pages for _, name, has_pages in tables}
+    for role, oids in owner_rights.group_by_reader(connection, (oid for oid, *_ in tables)).items():
+        readable = [name for oid, name, _ in tables if oid in oids]
+        tests = (sql.SQL("(SELECT 1 FROM {} LIMIT 1)").format(sql.SQL(name)) for name in readable)
+        query = sql.SQL("SELECT {}").format(owner_rights.read_numbers(connection, role, tests))
+        has_rows.update(zip(readable, connection.execute(query).fetchall()[0][0], strict=True))
+    return tuple(name for name, has_row in has_rows.items() if has_row)
+
+
+def _count(connection: Connection, table: SharedTable, relation: Relation, deadline: float) -> int:
+    size, estimate = connection.execute(_STATISTICS, (relation.oid,)).fetchall()[0]
+    if size == 0:
+        return 0
+    if size > MAX_COUNTED_BYTES or time.monotonic() > deadline:
+        return int(estimate)
+    # Planning a SELECT would run the host's functions in index expressions, as superuser. COPY is not planned.
+    columns = sql.SQL("({})").format(sql.Identifier(table.columns[0])) if table.columns else sql.SQL("")
+    return connection.execute(sql.SQL("COPY {} {} TO '/dev/null'").format(relation.identifier, columns)).rowcount

@@ -1,0 +1,336 @@
+"""Checks the scope against the database: its tables' location, layout and size, and obstacles to replication."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Final
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence, joined
+from ...errors import Finding
+from ..postgres import replica_identity, search_path, stored_tables
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe, published_tables
+from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.names import PUBLICATIONS, SCHEMA
+from ..rules import Local, rule_for
+from ..scope.scope import Scope, TableScope
+from ..scope.table_schema import ColumnLayout, Layout, one_line
+from ..storage.migration_state import undeclared_tables
+
+_INHERITANCE: Final = b"""
+SELECT pn.nspname::text, p.relname::text, n.nspname::text, c.relname::text FROM pg_inherits
+JOIN pg_class p ON p.oid = inhparent JOIN pg_namespace pn ON pn.oid = p.relnamespace
+JOIN pg_class c ON c.oid = inhrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER BY 3, 4, inhseqno
+"""
+#: Maximum number of tables named in a finding.
+MAX_NAMES_SHOWN: Final = 5
+#: Triggers that also fire in an apply worker, except the cluster's and those of foreign keys.
+_TRIGGERS: Final = b"""
+SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
+JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
+WHERE t.tgrelid = ANY(%s::oid[]) AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal AND n.nspname <> %s
+"""
+#: Unlike a table's CHECK, these cannot be suspended while old rows are stored.
+_NOT_VALID: Final = b"""
+SELECT CASE contypid WHEN 0 THEN 'TABLE ' || conrelid::regclass ELSE 'DOMAIN ' || contypid::regtype END,
+    quote_ident(conname)
+FROM pg_constraint WHERE NOT convalidated AND (contype = 'n' AND conrelid = ANY(%(oids)s::oid[]) OR contypid IN (
+    SELECT unnest(ARRAY[t.oid, nullif(t.typelem, 0), nullif(t.typbasetype, 0)])
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY(%(oids)s::oid[])))
+"""
+_STORED: Final = f"""
+SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.HOST_ONLY}
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
+ORDER BY 1, 2
+"""
+#: PostgreSQL runs these with the rights of whoever changes the schema, so :mod:`..postgres.owner_rights` cannot confine them.
+_EVENT_TRIGGERS: Final = b"""
+SELECT evtname::text, p.oid::regprocedure::text FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid
+JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORDER BY 1
+"""
+_LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
+
+
+def table_specs(scope: Scope) -> list[TableSpec]:
+    """Return the shared tables as they are declared."""
+    return [TableSpec(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
+
+
+def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
+    """Return the shared tables that exist."""
+    return list(describe(connection, table_specs(scope)).values())
+
+
+def resolve_schemas(connection: Connection, scope: Scope) -> Scope:
+    """Resolve the schemas of a scope's tables, keeping their order."""
+    places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
+    return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
+
+
+def expand_patterns(connection: Connection, declared: Scope) -> Scope:
+    """Replace a scope's patterns with the tables that they cover."""
+    if not declared.patterns:
+        return declared
+    scope = resolve_schemas(connection, declared)
+    known = {(table.schema, table.table) for table in (*scope.tables, *_inheriting_tables(connection, scope))}
+    known |= {(table.schema, table.table) for table in declared.tables}
+    return replace(
+        declared,
+        tables=(*declared.tables, *stored_tables.tables_matching_patterns(connection, declared, known)),
+        patterns=(),
+    )
+
+
+def present_scope(connection: Connection, declared: Scope) -> Scope:
+    """Return the part of a scope that can be shared now.
+
+    Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
+    with their table. An inheriting table follows its parent unless it is declared itself.
+    """
+    scope = resolve_schemas(connection, expand_patterns(connection, declared))
+    scope = Scope((*scope.tables, *_inheriting_tables(connection, scope)))
+    scope = Scope((*scope.tables, *undeclared_tables(connection, scope)))
+    existing = describe(connection, table_specs(scope))
+    partitions = {(part.schema, part.name) for table in existing.values() for part in table.partitions}
+    sent = {(table.schema, table.table): table.columns for table in published_tables(connection, PUBLICATIONS)}
+    return Scope(
+        tuple(
+            entry if entry.kind == "local" else _with_current_columns(entry, existing[name], sent.get(name))
+            for entry in scope.tables
+            if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in existing)
+        )
+    )
+
+
+def _inheriting_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+    children: dict[Name, list[Name]] = {}
+    for parent_schema, parent_name, schema, name in connection.execute(_INHERITANCE):
+        children.setdefault((parent_schema, parent_name), []).append((schema, name))
+    known = {(table.schema, table.table) for table in scope.tables}
+    parents = list(scope.shared())
+    for parent in parents:
+        for schema, name in children.get((parent.schema, parent.table), ()):
+            if (schema, name) not in known:
+                known.add((schema, name))
+                parents.append(replace(parent, schema=schema, table=name))
+                yield parents[-1]
+
+
+def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
+    """Return a table's scope with its current columns.
+
+    :param sent: its published columns, if any. Other undeclared columns are not added: their values were never copied.
+    """
+    if not scope.columns or not {*scope.key, *sum(scope.mirrored, ())} <= set(table.every):
+        return scope  # a required column is missing; PostgreSQL will report it
+    added = [name for name in table.local if scope.local and name not in scope.local and (not sent or name in sent)]
+    return replace(scope, columns=(*table.columns, *added))
+
+
+def read_layouts(connection: Connection, tables: Sequence[TableSpec]) -> dict[str, Layout]:
+    """Return the layouts of the existing tables by name."""
+    return {layout.name: layout for layout in map(_build_layout, describe(connection, tables).values())}
+
+
+def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
+    """Return the shared tables' layouts by their declared names."""
+    declared = expand_patterns(connection, declared)
+    scope = resolve_schemas(connection, declared)
+    by_name = read_layouts(connection, table_specs(scope))
+    return {
+        entry.name: replace(by_name[real.name], name=entry.name)
+        for entry, real in zip(declared.tables, scope.tables, strict=True)
+        if real.name in by_name
+    }
+
+
+def _build_layout(table: SharedTable) -> Layout:
+    unique = (f"UNIQUE {index.definition}" for index in table.indexes if index.unique and not index.primary)
+    return Layout(
+        f"{table.schema}.{table.name}",
+        tuple(
+            ColumnLayout(
+                one_line(name), column.declared, name in table.columns, column.required, column.filled, column.generated
+            )
+            for name, column in table.every.items()
+        ),
+        () if table.by_whole_row else table.key,
+        tuple(sorted({one_line(text) for text in (*unique, *table.checks)})),
+        tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
+    )
+
+
+def shared_bytes(connection: Connection, scope: Scope) -> int:
+    """Return the size of the shared tables, including indexes."""
+    oids = [relation.oid for table in tables_of(connection, scope) for relation in table.relations]
+    return int(
+        fetch_one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0
+    )
+
+
+def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope | None = None) -> Iterator[Finding]:
+    """Yield findings for tables that cannot be replicated or would allow privilege escalation.
+
+    :param declared: their scope; None if they are fully shared.
+    """
+    scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
+    with failures(Sentence("The shared tables cannot be inspected")):
+        shared = tables_of(connection, present_scope(connection, scope))
+        relations = {(relation.schema, relation.name): relation.oid for table in shared for relation in table.relations}
+        places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
+        yield from (_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
+        for table in shared:
+            yield from _check_table(connection, table)
+        for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
+            yield Finding(
+                "table_constraint",
+                Sentence(
+                    "The constraint %(name)s of %(owner)s is NOT VALID, so copying old rows may fail.",
+                    name=name,
+                    owner=owner,
+                ),
+                Sentence(
+                    "Correct the rows that violate it, then run: ALTER %(owner)s VALIDATE CONSTRAINT %(name)s",
+                    owner=owner,
+                    name=name,
+                ),
+            )
+        for name, trigger in connection.execute(_TRIGGERS, (list(relations.values()), SCHEMA)).fetchall():
+            yield Finding(
+                "table_trigger",
+                Sentence(
+                    "The trigger %(trigger)s of %(name)s would also run on the passive gateway.",
+                    trigger=trigger,
+                    name=name,
+                ),
+                Sentence(
+                    "To run it only on the gateway that writes the row: ALTER TABLE %(name)s ENABLE "
+                    "TRIGGER %(trigger)s",
+                    name=name,
+                    trigger=trigger,
+                ),
+            )
+        for trigger, function in connection.execute(_EVENT_TRIGGERS).fetchall():
+            yield Finding(
+                "database_event_trigger",
+                Sentence(
+                    "The event trigger %(trigger)s runs as a superuser when the agent changes the schema, but its "
+                    "function belongs to an ordinary role.",
+                    trigger=one_line(trigger),
+                ),
+                Sentence(
+                    "Review the function, then run: ALTER FUNCTION %(function)s OWNER TO postgres",
+                    function=one_line(function),
+                ),
+                blocking=False,
+            )
+
+
+def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
+    """Yield findings for data outside the scope, which only one gateway would have."""
+    yield from declared.findings
+    with failures(Sentence("The database's tables cannot be inspected")):
+        yield from stored_tables.check_patterns(connection, declared)
+        known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
+        unknown = [
+            one_line(f"{schema}.{name}")
+            for schema, name in connection.execute(_STORED.encode())
+            if (schema, name) not in known and not isinstance(rule_for(name), Local)
+        ]
+        if unknown:
+            names = ", ".join(unknown[:MAX_NAMES_SHOWN])
+            if len(unknown) > MAX_NAMES_SHOWN:
+                names = Sentence("%(names)s and %(n)s more", names=names, n=len(unknown) - MAX_NAMES_SHOWN)
+            yield Finding(
+                "table_unknown",
+                Sentence("These tables have no model or declaration and are not replicated: %(names)s.", names=names),
+                Sentence(
+                    "Pass your models to HSMXCluster (metadata=Base.metadata), or declare each table: "
+                    "scope={'name': 'shared'} or 'local'. A materialized view is local: refresh it on "
+                    "both gateways."
+                ),
+                blocking=not (declared.tables or declared.patterns),
+            )
+        if fetch_one(connection, _LARGE_OBJECTS):
+            yield Finding(
+                "database_large_objects",
+                Sentence("The database has large objects. They are not replicated."),
+                Sentence("Store data that both gateways need in bytea columns."),
+                blocking=False,
+            )
+
+
+def _missing_table_finding(connection: Connection, schema: str, name: str) -> Finding:
+    text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
+    remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
+    if others := list(search_path.find_tables_named(connection, [name]).get(name, ())):
+        schemas = ", ".join(others[:MAX_NAMES_SHOWN])
+        text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
+        remedy = Sentence(
+            "Set the schema in the table's model, or for its owner: ALTER ROLE ... SET search_path. "
+            "Otherwise: %(remedy)s",
+            remedy=remedy,
+        )
+    return Finding("table_missing", text, remedy)
+
+
+def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding]:
+    name = f"{table.schema}.{table.name}"
+    if unlogged := [relation for relation in table.relations if not relation.logged]:
+        yield Finding(
+            "table_kind",
+            Sentence(
+                "%(schema)s.%(name)s is not an ordinary, logged table.",
+                schema=unlogged[0].schema,
+                name=unlogged[0].name,
+            ),
+            Sentence(
+                "Declare %(name)s local. An unlogged table can be shared after ALTER TABLE ... SET LOGGED.", name=name
+            ),
+        )
+        return
+    if table.by_whole_row and (columns := replica_identity.columns_ruling_out_full(connection, table)):
+        yield Finding(
+            "table_identity",
+            Sentence(
+                "%(name)s has no usable key, and its column %(columns)s is local, swapped or generated. "
+                "PostgreSQL cannot replicate an UPDATE or DELETE on it.",
+                name=name,
+                columns=columns[0],
+            ),
+            Sentence("Add a primary key, or a unique constraint on shared NOT NULL columns that is not deferrable."),
+        )
+    for column in (table.every[shared] for shared in table.columns):
+        if column.name in table.filtered_by and not column.type.portable:
+            yield Finding(
+                "table_rows",
+                Sentence(
+                    "The shared rows of %(name)s are selected by %(column)s, which has the type "
+                    "%(declared)s. PostgreSQL can only filter rows by built-in types.",
+                    name=name,
+                    column=column.name,
+                    declared=column.declared,
+                ),
+                Sentence("Use a text column, for example Enum(native_enum=False)."),
+            )
+        if column.type.holds_oids:
+            statement = (
+                sql.SQL("ALTER TABLE {0} ALTER {1} TYPE bytea USING lo_get({1})")
+                .format(table.identifier, sql.Identifier(column.name))
+                .as_string(connection)
+            )
+            yield Finding(
+                "table_large_objects",
+                Sentence(
+                    "%(name)s.%(column)s can refer to large objects. They are not replicated and would "
+                    "be missing after a failover.",
+                    name=name,
+                    column=column.name,
+                ),
+                Sentence("Declare the column local, or run: %(statement)s", statement=statement),
+                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS),
+            )

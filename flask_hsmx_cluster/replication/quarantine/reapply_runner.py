@@ -1,0 +1,130 @@
+"""The replicator's handlers that apply quarantined transactions, on the active gateway.
+
+A large transaction takes longer than the replicator may keep other requests waiting. So the work runs on a thread with
+its own connections, and the agent repeats its request until it gets the result.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from ...core.rpc.dispatch import handles
+from ...errors import DataConflict
+from ..config import ReplicatorConfig
+from ..postgres.connections import Connection
+from . import worker_api
+from .reapply import Outcomes, Reapplier
+from .receipts import Receipts
+from .source import CHUNK_ROWS, Chain, Source
+
+
+class _Job(NamedTuple):
+    ids: tuple[int, ...]
+    on_peer: bool
+    overwrite: bool = False
+    seen: str = ""
+
+
+class ReapplyRunner:
+    """Serves one request at a time. ``on_peer`` means that the changes are in the peer's quarantine.
+
+    Without ``wait_s`` a request waits for its result, as the agents of versions before 0.3 expect.
+
+    :param open_own: opens a connection to this gateway's database; ``open_peer``: to the peer's.
+    """
+
+    def __init__(
+        self,
+        open_own: Callable[[], Connection],
+        setup: Callable[[], ReplicatorConfig],
+        open_peer: Callable[[], Connection],
+    ) -> None:
+        self._open_own = open_own
+        self._setup = setup
+        self._open_peer = open_peer
+        self._running: tuple[_Job, Future[Outcomes]] | None = None
+        self._chains: dict[str, Chain] = {}
+
+    @handles(worker_api.WorkerReapplyChange)
+    def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
+        job = _Job((request.row_id,), request.there, request.overwrite, request.seen)
+        outcomes = self._await_outcomes(job, request.wait_s)
+        if outcomes is None:
+            return {"made": False}
+        if error := outcomes[request.row_id]:
+            raise error
+        return {"made": True}
+
+    @handles(worker_api.WorkerReapplyChanges)
+    def reapply_changes(self, request: worker_api.WorkerReapplyChanges) -> worker_api.ReapplyResults:
+        outcomes = self._await_outcomes(_Job(tuple(request.ids), request.there), request.wait_s)
+        if outcomes is None:
+            return {"made": [], "unfit": [], "running": True}
+        unfit: list[worker_api.Rejection] = []
+        kinds = set()
+        for row_id, error in outcomes.items():
+            if error:
+                kind = error.kind if isinstance(error, DataConflict) else "refused"
+                unfit.append({"id": row_id, "kind": kind, "text": "" if kind in kinds else error.message})
+                kinds.add(kind)
+        return {"made": [row_id for row_id, error in outcomes.items() if error is None], "unfit": unfit}
+
+    @handles(worker_api.WorkerListUnmarked)
+    def list_unmarked(self, request: worker_api.WorkerListUnmarked) -> worker_api.IdList:
+        with self._open_own() as active:
+            return {"ids": sorted(self._reconcile(active, request.there))[:CHUNK_ROWS]}
+
+    @handles(worker_api.WorkerEndReapply)
+    def end_reapply(self) -> None:
+        if self._running is None or self._running[1].done():
+            self._running = None
+            self._chains = {}
+            with self._open_own() as active:
+                for on_peer in (False, True):
+                    self._reconcile(active, on_peer)
+
+    def _reconcile(self, active: Connection, on_peer: bool) -> set[int]:
+        receipts = self._open_receipts(active, on_peer)
+        if not receipts.exist():
+            return set()
+        with self._open_source(on_peer) as source:
+            return receipts.reconcile(source.connection)
+
+    def _await_outcomes(self, job: _Job, wait_s: float | None) -> Outcomes | None:
+        """Return the result of a job, or None if it takes longer. It is started once no other one is running."""
+        if self._running and self._running[0] != job:
+            if not wait([self._running[1]], wait_s).done:
+                return None
+            self._running = None
+        if self._running is None:
+            self._running = (job, Future())
+            threading.Thread(target=self._run_job, args=self._running, name="reapply", daemon=True).start()
+        result = self._running[1]
+        if not wait([result], wait_s).done:
+            return None
+        self._running = None
+        return result.result()
+
+    def _run_job(self, job: _Job, result: Future[Outcomes]) -> None:
+        try:
+            setup = self._setup()
+            with self._open_own() as active, self._open_source(job.on_peer) as source:
+                reapplier = Reapplier(source, self._open_receipts(active, job.on_peer), setup.scope, setup.node_id)
+                outcomes = reapplier.apply(job.ids, overwrite=job.overwrite, seen=job.seen)
+            result.set_result(outcomes)
+        except Exception as error:
+            result.set_exception(error)
+
+    def _open_receipts(self, active: Connection, on_peer: bool) -> Receipts:
+        setup = self._setup()
+        return Receipts(active, setup.peer_id if on_peer else setup.node_id)
+
+    @contextmanager
+    def _open_source(self, on_peer: bool) -> Iterator[Source]:
+        """Give a quarantine on a connection of its own: the other one runs the host's code."""
+        with self._open_peer() if on_peer else self._open_own() as connection:
+            yield Source(connection, self._chains)

@@ -1,0 +1,304 @@
+"""Starts replication on the passive gateway, by an initial copy or a resync."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import psycopg
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ...core.logs import Trouble
+from ...core.values import write
+from ...errors import ClusterError, cause_of
+from ..api import FollowStatus, ResyncSummary
+from ..failover import continuity, subscriptions, timelines
+from ..failover.promotion import Fork
+from ..postgres import owner_rights
+from ..postgres.catalog import SchemaMismatch, SharedTable, describe_counterparts, shared_tables
+from ..postgres.connections import (
+    Connection,
+    DatabaseFailure,
+    Gateways,
+    connect,
+    failures,
+    fetch_one,
+    snapshot,
+    wait_for_flush,
+)
+from ..postgres.names import PUBLICATIONS, SCHEMA, slot_name
+from ..postgres.row_sql import Rows
+from ..scope.scope import Scope
+from ..storage import archived_copies, migration_state
+from ..task import BackgroundTask, Fields, describe_failure
+from ..worker_api import ForkPoint
+from . import rejoin
+from .initial_copy import Copy, CopySize, complete_indexes, estimate_remaining_s
+
+#: How long open transactions of the peer are waited for, s.
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
+_COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
+_COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
+log = logging.getLogger(__name__)
+
+
+def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
+
+    :param system: identifier of the peer's database, stored as the source of this copy.
+    :raises DatabaseFailure: it was interrupted; it can be repeated.
+    :raises SchemaMismatch: a table or column is missing here; nothing was touched.
+    """
+    with failures(Sentence("The other gateway's data cannot be copied")):
+        _run_initial_copy(gateways, scope, system, progress)
+
+
+def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    own = gateways.own
+    peer = gateways.peer
+    publications = [
+        name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
+    ]
+    tables = list(shared_tables(peer, publications, scope).values())
+    ours = list(describe_counterparts(own, tables).values())
+    subscriptions.forget_subscriptions(own)
+    # The slots would retain the whole copy as if it were local changes.
+    subscriptions.drop_all_slots(own)
+    # Subscribe first, so that an unreachable peer is noticed before any data is touched.
+    subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
+    progress.step = Sentence("Archiving this gateway's own data")
+    subscriptions.grant_apply_reads(own, (table.oid for table in ours))
+    _archive_tables(own, tables)
+    timelines.record_position(own, peer)  # the peer's record may refer to another database
+    progress.step = Sentence("Waiting for open transactions on the active gateway")
+    try:
+        for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
+            subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
+        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S) as peer_snapshot:
+            progress.step = Sentence("Copying the other gateway's data")
+            began = time.monotonic()
+
+            def report(done: CopySize) -> None:
+                progress.done = done.rows
+                progress.done_bytes = done.bytes
+                progress.tables_done = done.tables
+                progress.total = max(progress.total, done.rows)
+                progress.left_s = estimate_remaining_s(began, done.bytes, progress.total_bytes)
+
+            copy = Copy(gateways, tables, report)
+            total = copy.plan()
+            progress.total = total.rows
+            progress.total_bytes = total.bytes
+            progress.tables = total.tables
+            _clear_tables(gateways, ours)
+            copy.suspend_indexes()
+            copy.run(peer_snapshot)
+            wait_for_flush(peer, peer_snapshot.position)
+    except psycopg.errors.LockNotAvailable:
+        raise DatabaseFailure(
+            Sentence(
+                "A transaction on the active gateway has been open for too long, or a "
+                "transaction on this gateway locks a shared table."
+            ),
+            Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
+        ) from None
+    progress.step = Sentence("Building indexes")
+    progress.left_s = None
+    complete_indexes(own, gateways.open_own, ours)
+    subscriptions.make_slots(own, scope, gateways.peer_id)
+    for name in subscriptions.subscriptions(scope):
+        subscriptions.advance_origin(own, name, peer_snapshot.position)
+    with own.transaction():
+        own.execute(_COPIED.encode(), (system,))
+        migration_state.forget_own_rows(own)
+        for connection in (own, peer):
+            migration_state.unmark_migrated(connection)
+        subscriptions.record_followed(own, tables)
+        for name in subscriptions.subscriptions(scope):
+            own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
+
+
+def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None:
+    """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
+    complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
+
+
+def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
+    """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
+    if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
+        return
+    with own.transaction():
+        archived_copies.rotate(own)  # an archive from a former cluster may exist
+        archived_copies.archive_tables(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
+        own.execute(_COPYING)
+
+
+def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+    """Remove all shared rows."""
+    own = gateways.own
+    left = list(tables)
+    # TRUNCATE is refused if a local table, or another owner's, refers to one of them.
+    refused = psycopg.errors.FeatureNotSupported, psycopg.errors.InsufficientPrivilege
+    with contextlib.suppress(*refused), owner_rights.transaction(own) as owners:
+        own.execute("SET LOCAL session_replication_role = replica")
+        whole = [table for table in tables if not table.rows]
+        for owner in {owners.of(table.oid) for table in whole}:
+            names = sql.SQL(", ").join(table.only for table in whole if owners.of(table.oid) == owner)
+            owner.execute(sql.SQL("TRUNCATE {}").format(names))
+        left = [table for table in tables if table.rows]
+    # An interrupted copy leaves invalid indexes, and PostgreSQL then refuses to delete from a published table.
+    complete_indexes(own, gateways.open_own, tables)
+    with owner_rights.transaction(own) as owners:
+        own.execute("SET LOCAL session_replication_role = replica")
+        for table in left:
+            owners.of(table.oid).execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, Rows(table).condition))
+
+
+@dataclass
+class Progress:
+    """The progress of an initial copy or a rejoin.
+
+    :param step: the current step in words; "" before the first and after the last.
+    :param copying: this is an initial copy, so the local data is incomplete until it ends.
+    :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
+        bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
+    :param left_s: time that is left, s; None while it cannot be said.
+    :param rejoined: the result of the last resync.
+    :param first_error: of the attempts that have failed in a row in this term. A retry keeps it.
+    """
+
+    step: str = ""
+    copying: bool = False
+    done: int = 0
+    total: int = 0
+    done_bytes: int = 0
+    total_bytes: int = 0
+    tables_done: int = 0
+    tables: int = 0
+    left_s: float | None = None
+    rejoined: ResyncSummary | None = None
+    first_error: str = ""
+
+
+@dataclass(frozen=True)
+class PeerToFollow:
+    """The peer to follow.
+
+    :param dsn: how our server reaches the peer's database.
+    :param here: how this process does.
+    :param fork: where its data parted from ours.
+    :param stalled: subscriptions whose rows are to be replaced, see :mod:`..failover.subscriptions`.
+    """
+
+    own_id: str
+    peer_id: str
+    dsn: str = field(repr=False)
+    here: str = field(repr=False)
+    fork: ForkPoint
+    stalled: frozenset[str] = frozenset()
+
+    def connect(self, **parameters: Any) -> Connection:
+        """Open one more connection of this process."""
+        return connect(self.here, "hsmx_cluster follow", **parameters)
+
+
+class FollowTask(BackgroundTask[FollowStatus]):
+    """Runs the initial copy or the rejoin in the background.
+
+    :param open_connection: to this gateway's database.
+    :param scope: what is shared at present.
+    :param require_same: raises if this gateway's tables cannot store the peer's rows.
+    :param follows: called when the subscriptions stream.
+    """
+
+    def __init__(
+        self,
+        open_connection: Callable[[], Connection],
+        scope: Callable[[], Scope],
+        require_same: Callable[[Connection, Connection], None],
+        follows: Callable[[], None],
+    ) -> None:
+        super().__init__("following", FollowStatus(error="", remedy=""))
+        self._open = open_connection
+        self._require_same = require_same
+        self._scope = scope
+        self._follows = follows
+        self._progress = Progress()
+        self._abandoned = False
+        self._term = 0
+        self._trouble = Trouble(log, "Replication from the other gateway has resumed")
+
+    def state(self) -> FollowStatus:
+        under_way = self.under_way()  # first: a task that has ended has left its error
+        progress: FollowStatus = write(self._progress)
+        return {**progress, **self._state, "under_way": under_way}
+
+    def begin(self, other: PeerToFollow) -> FollowStatus:
+        if not self.under_way():
+            term = other.fork.get("term", 0)
+            first_error = self._progress.first_error if term == self._term else ""
+            self._progress = Progress(first_error=first_error)
+            self._abandoned = False
+            self._term = term
+            self._start(lambda: self._follow(other, self._progress))
+        return self.state()
+
+    def abandon(self) -> None:
+        """Forget the last run, so that the next cluster does not report it. It may still be waiting for the peer."""
+        self._abandoned = True
+        self._progress = Progress()
+        self._state = self._idle
+
+    def _follow(self, other: PeerToFollow, progress: Progress) -> None:
+        try:
+            with failures(Sentence("Replication cannot be started")), self._open() as own, other.connect() as peer:
+                gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
+                self._require_same(own, peer)
+                continuity.accept_replaced_peer(own, peer, other.fork["system"])
+                if fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
+                    self._rejoin(gateways, other, progress)
+                else:
+                    progress.copying = True
+                    first_copy(gateways, self._scope(), other.fork["system"], progress)
+            self._follows()
+            self._trouble.over()
+        except SchemaMismatch:
+            if not other.stalled:  # a stalled apply worker has its own alarm
+                raise
+        progress.first_error = ""
+        progress.step = ""
+
+    def _failed(self, error: Exception) -> Fields:
+        """Log through ``Trouble``, because the agent keeps retrying."""
+        if self._abandoned:
+            return {}
+        expected = isinstance(error, ClusterError)
+        self._trouble.failed(
+            f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
+        )
+        outcome = describe_failure(error)
+        self._progress.first_error = self._progress.first_error or outcome["error"]
+        return outcome
+
+    def _rejoin(self, gateways: Gateways, other: PeerToFollow, progress: Progress) -> None:
+        scope = self._scope()
+        fork = other.fork
+        where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
+        done = rejoin.rejoin(
+            gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)
+        )
+        if any(done.ways[name] == "resume" for name in other.stalled):
+            return  # it has not helped
+        progress.rejoined = {
+            "ways": dict(done.ways),
+            "reasons": list(done.reasons),
+            "kept": done.kept,
+            "replaced": done.replaced,
+            "seconds": round(done.seconds, 3),
+        }
+        log.debug("Resync finished: %s", progress.rejoined)

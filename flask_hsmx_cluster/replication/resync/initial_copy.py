@@ -1,0 +1,217 @@
+"""Copies all shared rows from a snapshot of the peer, over several pairs of connections.
+
+A large table is split into page ranges that are copied in parallel. Its indexes are marked as not ready, as in CREATE
+INDEX CONCURRENTLY, and rebuilt at the end. Their definitions stay, so an interruption loses none.
+"""
+
+from __future__ import annotations
+
+import queue
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from typing import Final
+
+from psycopg import sql
+from psycopg.abc import Buffer
+
+from ..postgres import copy_in, owner_rights
+from ..postgres.catalog import SharedTable, describe_counterparts
+from ..postgres.connections import Connection, Gateways, Snapshot
+from ..postgres.row_sql import Rows, relations_with_risky_checks, suspend_checks
+
+#: Pairs of connections.
+WORKERS: Final = 4
+#: Pages of one range: 32 MB.
+RANGE_PAGES: Final = 4096
+#: Write buffer, bytes: PostgreSQL delivers one row at a time.
+BUFFER_BYTES: Final = 1 << 16
+#: From this size a table's indexes are rebuilt after the copy, pages.
+REINDEX_PAGES: Final = 1024
+
+_PAGES: Final = b"""
+SELECT coalesce(max(pg_relation_size(oid)), 0) / current_setting('block_size')::int,
+       coalesce(sum(pg_table_size(oid)), 0)::bigint, coalesce(sum(greatest(reltuples, 0)), 0)::bigint,
+       has_table_privilege(%s::oid, 'SELECT')
+FROM pg_class WHERE relkind = 'r' AND oid = ANY(%s::oid[])
+"""
+_INDEXES: Final = """
+FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid JOIN pg_namespace n ON n.oid = c.relnamespace
+WHERE c.relkind = 'i' AND i.indrelid = ANY(%s::oid[])
+"""
+_NOT_READY: Final = f"UPDATE pg_index SET indisready = false, indisvalid = false WHERE indisready AND indisvalid \
+AND indexrelid IN (SELECT c.oid {_INDEXES})"
+_LEFT: Final = f"SELECT n.nspname, c.relname {_INDEXES} AND NOT i.indisready"
+
+
+class _Stopped(Exception):
+    """Another range has failed."""
+
+
+@dataclass
+class CopySize:
+    """How much is copied, or is to be."""
+
+    rows: int = 0
+    bytes: int = 0
+    tables: int = 0
+
+
+@dataclass(frozen=True)
+class _Range:
+    """A page range of one table. ``pages`` None means the whole table; an end of None means up to the last page."""
+
+    table: SharedTable
+    here: SharedTable
+    pages: tuple[int, int | None] | None
+    bytes: int
+
+    @property
+    def binary(self) -> bool:
+        """Whether binary COPY is safe: both gateways use the same built-in types."""
+        types = [(self.table.every[name].type, self.here.every[name].type) for name in self.table.columns]
+        return all(
+            peer_column.portable and own_column.portable and peer_column.base == own_column.base
+            for peer_column, own_column in types
+        )
+
+
+class Copy:
+    """One copy of all rows.
+
+    :param tables: what the peer publishes.
+    :param report: receives the progress.
+    """
+
+    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[CopySize], None]) -> None:
+        self._gateways = gateways
+        self._tables = tables
+        self._report = report
+        self._lock = threading.Lock()
+        self._stopped = threading.Event()
+        self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
+        self._open: dict[int, int] = {}
+        self._large: list[int] = []
+        self._done = CopySize()
+
+    def plan(self) -> CopySize:
+        """Cut the tables into ranges; returns what there is to copy, its rows as PostgreSQL estimates them."""
+        total = CopySize(tables=len(self._tables))
+        ranges = []
+        peer = self._gateways.peer
+        ours = describe_counterparts(self._gateways.own, self._tables)
+        for table in self._tables:
+            local_table = ours[table.schema, table.name]
+            oids = [relation.oid for relation in table.relations]
+            pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
+            whole = readable and not relations_with_risky_checks(table, local_table)  # else one connection copies it
+            if pages < REINDEX_PAGES:
+                rows = peer.execute(sql.SQL("SELECT count(*) FROM {} AS t").format(Rows(table).source)).fetchall()[0][0]
+            elif not table.rows and not local_table.local:
+                self._large += (relation.oid for relation in local_table.relations)
+            total.rows += rows
+            total.bytes += size
+            starts: list[int | None] = [*range(0, pages, RANGE_PAGES)] or [0]
+            parts = len(starts) if whole else 1
+            for first, last in zip(starts, [*starts[1:], None], strict=True):
+                assert first is not None
+                ranges.append(_Range(table, local_table, (first, last) if whole else None, size // parts))
+                if not whole:
+                    break
+            self._open[table.oid] = parts
+        # The largest table's ranges are begun first, so that no worker is left alone with them at the end.
+        for part in sorted(ranges, key=lambda chunk: -self._open[chunk.table.oid]):
+            self._ranges.put(part)
+        return total
+
+    def suspend_indexes(self) -> None:
+        """Suspend index maintenance on large tables.
+
+        Tables with local rows or columns are exempt, because the host may write to them meanwhile.
+        """
+        self._gateways.own.execute(_NOT_READY.encode(), (self._large,))
+
+    def run(self, snapshot: Snapshot) -> None:
+        """Copy all ranges. Each is committed separately."""
+        with ThreadPoolExecutor(WORKERS, "copy") as workers:
+            for future in [workers.submit(self._copy_ranges, snapshot) for _ in range(WORKERS)]:
+                future.result()
+
+    def _copy_ranges(self, snapshot: Snapshot) -> None:
+        try:
+            with (
+                self._gateways.open_own() as own,
+                self._gateways.open_peer() as peer,
+                peer.transaction(),
+            ):
+                snapshot.enter(peer)
+                own.execute("SET session_replication_role = replica")
+                own.execute("SET synchronous_commit = off")
+                while not self._stopped.is_set():
+                    self._copy(own, peer, self._ranges.get_nowait())
+        except (queue.Empty, _Stopped):
+            pass
+        except BaseException:
+            self._stopped.set()
+            raise
+
+    def _copy(self, own: Connection, peer: Connection, part: _Range) -> None:
+        table = part.table
+        how = sql.SQL("(FORMAT binary)" if part.binary else "")
+        pages = sql.SQL("")
+        if part.pages is not None:
+            first, last = part.pages
+            pages = sql.SQL(" AND t.ctid >= {}").format(sql.Literal(f"({first},0)"))  # type: ignore[assignment]
+            if last is not None:
+                pages += sql.SQL(" AND t.ctid < {}").format(sql.Literal(f"({last},0)"))  # type: ignore[assignment]
+        query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(Rows(table).select(table.columns), pages, how)
+        with (
+            owner_rights.transaction(own) as owners,
+            suspend_checks(own, table, part.here),
+            peer.cursor() as peer_cursor,
+            peer_cursor.copy(query) as source,
+        ):
+            owner = owners.of(part.here.oid)
+            rows = copy_in.load(owner, table.identifier, table.columns, self._blocks(source), binary=part.binary)
+        self._count(part, rows)
+
+    def _blocks(self, rows: Iterable[Buffer]) -> Iterator[bytes]:
+        block = bytearray()
+        for row in rows:
+            block += row
+            if len(block) > BUFFER_BYTES:
+                if self._stopped.is_set():
+                    raise _Stopped
+                yield bytes(block)
+                block.clear()
+        yield bytes(block)
+
+    def _count(self, part: _Range, rows: int) -> None:
+        with self._lock:
+            self._open[part.table.oid] -= 1
+            self._done.rows += rows
+            self._done.bytes += part.bytes
+            self._done.tables += not self._open[part.table.oid]
+            self._report(self._done)
+
+
+def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables: Iterable[SharedTable]) -> None:
+    """Rebuild the indexes that :meth:`Copy.leave_indexes` suspended."""
+    left = own.execute(_LEFT.encode(), ([relation.oid for table in tables for relation in table.relations],)).fetchall()
+
+    def make(index: tuple[str, str]) -> None:
+        with open_own() as connection:
+            connection.execute("SET maintenance_work_mem = '256MB'")
+            connection.execute("SET synchronous_commit = off")
+            connection.execute(sql.SQL("REINDEX INDEX {}").format(sql.Identifier(*index)))
+
+    with ThreadPoolExecutor(2, "index") as workers:
+        for future in [workers.submit(make, index) for index in left]:
+            future.result()
+
+
+def estimate_remaining_s(began: float, done: int, total: int) -> float | None:
+    """Estimate the remaining seconds from the progress since ``began`` (monotonic clock)."""
+    return (time.monotonic() - began) * (total - done) / done if done else None

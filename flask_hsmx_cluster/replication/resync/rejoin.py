@@ -1,0 +1,584 @@
+"""Resynchronises a returning gateway with the active one, without a full copy and without losing writes.
+
+Each change stream takes one of three ways:
+
+* **resume**: there are no unreplicated local writes. Replication continues from the slot.
+* **replace**: there are some (now quarantined), the backlog is large, or a change can't be applied. The affected rows
+  are replaced from a snapshot (:mod:`.row_resync`), and replication continues from there.
+* **compare**: a slot is lost, or a gateway went back in time. All rows are compared by digest, and those that differ
+  are replaced. They are quarantined first, unless it is known which of them this gateway wrote.
+
+After a migration by the command (:mod:`..migration`) the streams no longer fit the tables, so all rows are compared.
+
+Every step can be repeated after a crash: quarantining is idempotent, ``dirty_key`` lists the rows still to replace, and
+rows and position change in one commit. A gateway that is promoted during a rejoin keeps its ``dirty_key``. The peer
+finds those entries when it returns, and compares.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final, Literal
+from uuid import UUID, uuid4
+
+import psycopg
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ..failover import subscriptions, timelines
+from ..failover.promotion import ZERO_LSN, Fork
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, shared_tables
+from ..postgres.connections import (
+    SLOT_TIMEOUT_S,
+    Connection,
+    DatabaseFailure,
+    Gateways,
+    failures,
+    fetch_one,
+    snapshot,
+    wait_for_flush,
+)
+from ..postgres.names import SCHEMA, SUBSCRIPTION
+from ..postgres.pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
+from ..postgres.row_sql import Key
+from ..scope.scope import Scope
+from ..storage import migration_state
+from ..storage.migration_config import MIGRATED
+from ..storage.quarantine_filter import Values
+from ..storage.quarantine_store import Changes, Kept, Slot, Source, build_peek_query, forget_bases, quarantine_writes
+from .row_resync import Replacement
+
+Strategy = Literal["resume", "replace", "compare"]
+
+#: WAL in the slot that is applied transaction by transaction; more is replaced in bulk, bytes.
+MAX_APPLIED_BYTES: Final = 4 << 20
+#: How long the active gateway's open transactions may keep a rejoin waiting, s.
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
+
+_WORKER: Final = b"""
+SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
+"""
+# Only what touches rows, and the descriptions of tables: D, I, R, T, U.
+_TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
+# Only what can bring a row into being, from a position on, and the descriptions of tables: I, U, R.
+_CREATED: Final = (
+    "COPY ({} WHERE get_byte(data, 0) IN (73, 85) AND lsn >= {} OR get_byte(data, 0) = 82) TO STDOUT (FORMAT binary)"
+)
+#: Marker in ``dirty_key``, in place of a table name: all positions are invalid, so compare every table. A
+#: subscription's name there means that its slot on the peer was recreated, so compare its tables.
+_EVERYTHING: Final = "*"
+_MARK: Final = """INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
+SELECT gen_random_uuid(), 'hsmx_cluster', unnest(%s::text[])"""
+_LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table_name END FROM hsmx_cluster.dirty_key"
+
+
+@dataclass(frozen=True)
+class RejoinStep:
+    """The current step in words."""
+
+    text: str
+    stream: str = ""
+
+
+@dataclass(frozen=True)
+class RejoinResult:
+    """The result of a resync.
+
+    :param ways: by subscription.
+    :param reasons: why rows had to be compared, in words; empty otherwise.
+    :param kept: rows that went into quarantine this time.
+    :param replaced: rows fetched from the active gateway.
+    """
+
+    ways: dict[str, Strategy]
+    reasons: tuple[str, ...]
+    kept: int
+    replaced: int
+    seconds: float
+
+
+@dataclass(frozen=True)
+class _ForkedStream:
+    """One change stream, with both gateways' positions at the fork.
+
+    :param fork_lsn: last position of this gateway's WAL that the active one has.
+    :param start_lsn: last position of the active gateway's WAL that this one has for certain. The slot there may begin
+        earlier: a crash can move it back, to changes that came from this gateway.
+    """
+
+    subscription: str
+    publications: tuple[str, ...]
+    own_slot: str
+    peer_slot: str
+    fork_lsn: str
+    start_lsn: str
+
+
+def rejoin(
+    gateways: Gateways,
+    scope: Scope,
+    fork: Fork,
+    *,
+    progress: Callable[[RejoinStep], None] = lambda _: None,
+    most_applied: int = MAX_APPLIED_BYTES,
+    timeout_s: float = OPEN_TRANSACTION_TIMEOUT_S,
+    stalled: Collection[str] = (),
+) -> RejoinResult:
+    """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
+
+    When it returns, the subscriptions are enabled and stream from a position where both had the same rows; they may
+    still have to catch up. It may be repeated after any failure.
+
+    :param fork: what the active gateway stored when it was promoted.
+    :param most_applied: WAL, bytes, up to which a backlog is applied by the subscription itself.
+    :param timeout_s: how long open transactions of the active gateway are waited for.
+    :param stalled: subscriptions whose worker cannot apply a change. Their rows are replaced, if that works.
+    :raises DatabaseFailure: a database fails, or a transaction of the active gateway stays open for too long.
+    :raises SchemaMismatch: a shared table or column is missing here.
+    :raises MalformedMessage: a slot's content cannot be read.
+    """
+    with failures(Sentence("The resync failed")):
+        return _Rejoin(gateways, scope, fork, progress, most_applied, timeout_s, stalled).run()
+
+
+class _Rejoin:
+    def __init__(
+        self,
+        gateways: Gateways,
+        scope: Scope,
+        fork: Fork,
+        progress: Callable[[RejoinStep], None],
+        most_applied: int,
+        timeout_s: float,
+        stalled: Collection[str],
+    ) -> None:
+        self._gateways = gateways
+        self._own = gateways.own
+        self._peer = gateways.peer
+        self._scope = scope
+        self._source = Source(gateways.own_id, fork.term)
+        self._progress = progress
+        self._most_applied = most_applied
+        self._timeout_s = timeout_s
+        self._stalled = stalled
+        self._branches = [
+            _ForkedStream(
+                name,
+                subscriptions.PUBLICATIONS_OF[name],
+                subscriptions.slot_of(name, gateways.peer_id),
+                subscriptions.slot_of(name, gateways.own_id),
+                fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
+                self._start(name, fork),
+            )
+            for name in subscriptions.subscriptions(scope)
+        ]
+        self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        self._reasons: list[str] = []
+        self._was_passive = self._own_went_back = self._peer_went_back = False
+        self._only_migrated = False  # a migration has saved this gateway's own rows, and it has written none since
+        self._remade: Sequence[_ForkedStream] = ()  # their slots on the peer lack what it changed since the fork
+        self._with_deletions: Sequence[
+            _ForkedStream
+        ] = ()  # only a comparison shows which of their rows were deleted here
+        self._kept = self._replaced = 0
+
+    def _start(self, subscription: str, fork: Fork) -> str:
+        """Return the later position: the start of the peer's term, or where this gateway stopped following."""
+        column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
+        query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
+        return str(fetch_one(self._own, query, fork.own_lsn))
+
+    def run(self) -> RejoinResult:
+        begun = time.monotonic()
+        self._drop_altered()
+        # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
+        left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
+        migrated = MIGRATED in left_here | left_there
+        left_there.discard(MIGRATED)
+        self._only_migrated = migration_state.is_unwritten(self._own)
+        lost_here = [
+            branch
+            for branch in self._branches
+            if subscriptions.lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
+        ]
+        lost_there = [
+            branch
+            for branch in self._branches
+            if subscriptions.lost(self._peer, branch.peer_slot) or branch.subscription in left_here
+        ]
+        back = self._positions_are_invalid() or _EVERYTHING in left_here
+        unknown = self._branches if back else lost_here
+        # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
+        unwritten = subscriptions.was_only_passive(self._own)
+        restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
+        with_differences = [] if unwritten and not restored else unknown
+        if self._only_migrated:
+            with_differences = []
+        if not self._own_went_back:  # else it lacks rows because they are newer than its data
+            self._with_deletions = [branch for branch in with_differences if branch in lost_here]
+        if back:
+            self._own.execute(_MARK, ([_EVERYTHING],))
+        remade = self._remade = self._reset_positions() if back or migrated else lost_there
+        if migrated:
+            self._reasons.append(Sentence("The database was migrated"))
+        for branch in lost_here:
+            self._reasons.append(
+                Sentence("The replication slot %(slot)s on this gateway was lost", slot=branch.own_slot)
+            )
+        for branch in lost_there:
+            self._reasons.append(
+                Sentence("The replication slot %(slot)s on the active gateway was lost", slot=branch.peer_slot)
+            )
+        if left_there:
+            self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
+        self._was_passive = self._was_only_passive()
+        if not self._was_passive and not self._only_migrated:
+            self._quarantine_own_writes([branch for branch in self._branches if branch not in unknown])
+        if migrated:
+            migration_state.forget_own_rows(self._own)
+        self._own.execute(_MARK, ([branch.subscription for branch in remade],))
+        for branch in remade:
+            subscriptions.remake_slot(self._peer, branch.peer_slot)
+        self._subscribe()
+        ways: dict[str, Strategy] = {}
+        for branch in self._branches:
+            compare = bool(left_there) or branch in unknown + remade
+            ways[branch.subscription] = self._resync_stream(branch, branch in with_differences, compare)
+        for connection in (self._peer, self._own):  # all tables that are still shared are equal now
+            connection.execute("DELETE FROM hsmx_cluster.dirty_key")
+        self._reset_own_slots(lost_here)
+        return RejoinResult(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
+
+    def _drop_altered(self) -> None:
+        """Drop the subscriptions if somebody has changed one, and have its tables compared."""
+        if altered := [stream.name for stream in subscriptions.streams(self._own) if stream.altered]:
+            self._own.execute(_MARK, (altered,))
+            subscriptions.forget_subscriptions(self._own)
+
+    def _was_only_passive(self) -> bool:
+        """Return whether this gateway was passive to the end: then it has no unreplicated writes.
+
+        A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
+        """
+        streams = subscriptions.streams(self._own)
+        return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
+
+    def _never_followed_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
+        """Return the tables that were too new to be replicated at the fork.
+
+        No slot contains the rows written to them before they were published.
+        """
+        unsure = subscriptions.never_followed_tables(self._own, self._peer, tables)
+        if unsure:
+            self._reasons.append(
+                Sentence(
+                    "Not yet replicated at the failover: %(tables)s",
+                    tables=", ".join(sorted(name for _, name in unsure)),
+                )
+            )
+        return unsure
+
+    def _positions_are_invalid(self) -> bool:
+        """Return whether positions are invalid: a gateway went back in time, or the streams have changed."""
+        ids = self._gateways
+        reasons = [timelines.detect_older_former_active(self._own, branch.fork_lsn) for branch in self._branches]
+        reasons += [
+            timelines.detect_older_publisher(
+                self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION
+            )
+            for branch in self._branches
+        ]
+        reasons.append(timelines.detect_older_follower(self._own, self._peer))
+        own_went_back = next(filter(None, reasons), "")
+        positions = [(stream.origin_lsn, stream.name == SUBSCRIPTION) for stream in subscriptions.streams(self._own)]
+        positions += [(branch.start_lsn, False) for branch in self._branches]
+        reasons = [
+            timelines.detect_older_publisher(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions
+        ]
+        reasons.append(timelines.detect_older_follower(self._peer, self._own))
+        peer_went_back = next(filter(None, reasons), "")
+        self._own_went_back = bool(own_went_back)
+        self._peer_went_back = bool(peer_went_back)
+        if own_went_back:
+            self._reasons.append(
+                Sentence("This gateway's database went back in time: %(evidence)s", evidence=own_went_back)
+            )
+        if peer_went_back:
+            self._reasons.append(
+                Sentence("The active gateway's database went back in time: %(evidence)s", evidence=peer_went_back)
+            )
+        streams = {stream.name for stream in subscriptions.streams(self._own)}
+        if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
+            self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
+        return bool(own_went_back or peer_went_back or changed)
+
+    def _reset_positions(self) -> list[_ForkedStream]:
+        """Drop all positions, because origins and slots can't move back. Return the branches that need new slots.
+
+        The caller's marker in ``dirty_key`` persists until everything has been compared.
+        """
+        self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
+        timelines.record_position(self._own, self._peer)
+        subscriptions.forget_subscriptions(self._own)
+        return self._branches
+
+    def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:
+        self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
+        slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
+        kept: Kept = quarantine_writes(self._own, self._source, slots)
+        self._kept += kept.rows
+
+    def _subscribe(self) -> None:
+        """Create disabled subscriptions, whose origins will hold the positions, or update their connection string."""
+        if subscriptions.streams(self._own):  # the peer's address, password or certificate may have changed
+            subscriptions.set_conninfo(self._own, self._gateways.conninfo)
+        else:
+            subscriptions.subscribe(
+                self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
+            )
+
+    def _resync_stream(self, branch: _ForkedStream, keep_differences: bool, compare: bool) -> Strategy:
+        """Resynchronise one stream and enable its subscription."""
+        tables = shared_tables(self._peer, branch.publications, self._scope)
+        ours = set(tables) | set(shared_tables(self._own, branch.publications))
+        unsure = frozenset[Name]()
+        if self._was_passive:  # the tables contain no local writes
+            subscriptions.mark_recreated(self._own, tables.values())
+        elif not self._only_migrated:
+            unsure = self._never_followed_tables(tables.values())
+        dirty = {
+            (schema, name)
+            for schema, name in self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")
+        } & ours
+        if lacking := dirty - set(tables):
+            raise SchemaMismatch(
+                Sentence("The active gateway does not share the table %(lacking)s.", lacking=".".join(min(lacking))),
+                Sentence("Install the same firmware on both gateways."),
+            )
+        strategy: Strategy = "resume"
+        needed = bool(compare or dirty or unsure or self._has_lost_origin(branch))
+        stalled = branch.subscription in self._stalled
+        if needed or stalled or self._backlog_bytes(branch) > self._most_applied:
+            strategy = "compare" if compare else "replace"
+            self._stop(branch)
+            try:
+                with self._enter_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
+                    self._replace(branch, position, keep_differences, compare, unsure)
+            except psycopg.errors.LockNotAvailable:
+                if needed:
+                    raise DatabaseFailure(
+                        Sentence("A transaction on the active gateway has been open for too long."),
+                        Sentence(
+                            "End the transaction or wait for it to finish. The resync then continues automatically."
+                        ),
+                    ) from None
+                # Bulk replacement is optional here: the subscription catches up transaction by transaction.
+                strategy = "resume"
+            except psycopg.DatabaseError:
+                if needed or not stalled:
+                    raise
+                strategy = "resume"  # the worker goes on trying, and its alarm reports the cause
+        if strategy == "resume":
+            subscriptions.advance_origin(self._own, branch.subscription, self._start_position(branch))
+        subscriptions.record_followed(self._own, tables.values())
+        self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
+        return strategy
+
+    def _has_lost_origin(self, branch: _ForkedStream) -> bool:
+        """Return whether the stream was read by a subscription that is gone, with the record of what it had applied."""
+        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
+        return not stream.enabled and stream.origin_lsn == ZERO_LSN and self._start_position(branch) != branch.start_lsn
+
+    def _stop(self, branch: _ForkedStream) -> None:
+        """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
+        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
+        if not stream.enabled:
+            return
+        self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
+        deadline = time.monotonic() + SLOT_TIMEOUT_S
+        while worker := self._own.execute(_WORKER, (branch.subscription,)).fetchone():
+            if time.monotonic() > deadline:
+                raise DatabaseFailure(
+                    Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
+                )
+            self._own.execute("SELECT pg_terminate_backend(%s)", worker)
+            time.sleep(0.01)
+
+    def _start_position(self, branch: _ForkedStream) -> str:
+        """Return where the stream begins, or continues."""
+        origin = next(
+            stream.origin_lsn for stream in subscriptions.streams(self._own) if stream.name == branch.subscription
+        )
+        return str(
+            fetch_one(
+                self._peer,
+                "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
+                "WHERE slot_name = %s",
+                origin,
+                branch.start_lsn,
+                branch.peer_slot,
+            )
+        )
+
+    def _backlog_bytes(self, branch: _ForkedStream) -> int:
+        position = self._start_position(branch)
+        return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
+
+    @contextmanager
+    def _enter_snapshot(self, branch: _ForkedStream, timeout_s: float) -> Iterator[str]:
+        """Put the connection to the active gateway into a snapshot; gives the position that it is at.
+
+        :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
+        """
+        self._progress(RejoinStep(Sentence("Waiting for open transactions on the active gateway"), branch.subscription))
+        with (
+            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as peer_snapshot,
+            self._peer.transaction(),
+        ):
+            peer_snapshot.enter(self._peer)
+            # Rows are looked up by key, a few of a large table.
+            self._peer.execute("SET LOCAL enable_hashjoin = off")
+            self._peer.execute("SET LOCAL enable_mergejoin = off")
+            yield peer_snapshot.position
+
+    def _replace(
+        self, branch: _ForkedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
+    ) -> None:
+        copied = subscriptions.subscribed_tables(self._own, branch.subscription)  # a sync worker copies each new table
+        sent = shared_tables(self._peer, branch.publications, self._scope)
+        tables = [table for name, table in sent.items() if copied.get(name, True)]
+        self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
+        with _origin_session(self._own, branch.subscription), owner_rights.transaction(self._own) as owners:
+            self._own.execute("SET LOCAL synchronous_commit = local")
+            self._own.execute("SET LOCAL work_mem = '64MB'")
+            subscriptions.grant_apply_reads(
+                self._own, (table.oid for table in describe_counterparts(self._own, tables).values())
+            )
+            replacement = Replacement(owners, self._peer, tables)
+            replacement.add_dirty()
+            if compare:
+                replacement.add_differences()
+            else:
+                for table, key in self._rows_changed_on_peer(branch, position, tables):
+                    replacement.add((table.schema, table.name), key, ours=False)
+                replacement.add_differences(unsure)
+            replacement.fetch()
+            if not compare:  # a comparison cannot tell which rows the active gateway has changed too
+                replacement.keep_bases()
+            if keep_differences or unsure:
+                only = None if keep_differences else unsure
+                batch = uuid4()
+                kept_before = self._kept
+                self._kept += replacement.keep_differences(batch, self._source, only)
+                self._kept += self._keep_deletions(replacement, batch, branch, position, tables, unsure)
+                if self._kept > kept_before:
+                    forget_bases(self._own, batch, self._rows_changed_on_peer(branch, position, tables))
+            replacement.apply()
+            wait_for_flush(self._peer, position)
+            self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
+        self._replaced += replacement.rows
+
+    def _keep_deletions(
+        self,
+        replacement: Replacement,
+        batch: UUID,
+        branch: _ForkedStream,
+        position: str,
+        tables: Sequence[SharedTable],
+        unsure: frozenset[Name],
+    ) -> int:
+        """Quarantine the deletions that no slot has. A table that was never replicated lacks rows anyway."""
+        if branch not in self._with_deletions:
+            return 0
+        names = {(table.schema, table.name) for table in tables if table.schema != SCHEMA} - unsure
+        if branch not in self._remade:
+            query = sql.SQL(_CREATED).format(
+                build_peek_query(branch.peer_slot, position, branch.publications), branch.start_lsn
+            )
+            with self._read_slot(branch, query) as messages:
+                return replacement.keep_deletions(batch, self._source, names, _created_keys(Changes(tables), messages))
+        if branch.subscription == SUBSCRIPTION:
+            return replacement.keep_deletions(batch, self._source, names, None)
+        return 0  # each new row of a log would count as deleted
+
+    def _rows_changed_on_peer(
+        self, branch: _ForkedStream, position: str, tables: Sequence[SharedTable]
+    ) -> Iterator[tuple[SharedTable, Key | None]]:
+        """Yield the rows that the active gateway has changed since the fork. Without its slot, that may be any."""
+        if branch in self._remade:
+            yield from ((table, None) for table in tables)
+            return
+        by_name = {(table.schema, table.name): table for table in tables}
+        changes = Changes(tables)
+        query = sql.SQL(_TOUCHED).format(build_peek_query(branch.peer_slot, position, branch.publications))
+        with self._read_slot(branch, query) as messages:
+            for message in Decoder(changes.columns).decode_all(messages):
+                for name, key in changes.touched(message):
+                    yield by_name[name], key
+
+    @contextmanager
+    def _read_slot(self, branch: _ForkedStream, query: sql.Composed) -> Iterator[Iterator[bytes]]:
+        """Give the messages that a query copies from the slot on the active gateway."""
+        self._wait_for_slot(branch.peer_slot)
+        with self._peer.cursor() as cursor, cursor.copy(query) as copy:
+            copy.set_types(["bytea"])
+            yield (data for (data,) in copy.rows())
+
+    def _wait_for_slot(self, slot: str) -> None:
+        deadline = time.monotonic() + SLOT_TIMEOUT_S
+        while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
+            if time.monotonic() > deadline:
+                raise DatabaseFailure(
+                    Sentence(
+                        "The replication slot %(slot)s on the active gateway is in use by another connection.",
+                        slot=slot,
+                    ),
+                    Sentence("Look up that connection in pg_stat_replication on the active gateway."),
+                )
+            time.sleep(0.05)
+
+    def _reset_own_slots(self, lost: Sequence[_ForkedStream]) -> None:
+        """Recreate our lost slots. All are fork slots from now on: their content is quarantined and may be skipped."""
+        for branch in lost:
+            self._own.execute(
+                "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
+                (branch.own_slot,),
+            )
+        subscriptions.make_slots(self._own, self._scope, self._gateways.peer_id)
+
+
+def _created_keys(changes: Changes, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
+    """Yield the keys that a stream brings into being. The key of a table without one is the whole row."""
+    for change in Decoder().decode_all(messages):
+        if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
+            continue
+        key = table.key or table.columns
+        new = _named_values(change.relation, change.new, key)
+        old = _named_values(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
+        if old | new != old:
+            yield (table.schema, table.name), old | new
+
+
+def _named_values(relation: Relation, row: Row, names: Collection[str]) -> Values:
+    """Return the named values of a row, except unchanged TOASTed ones."""
+    pairs = zip(relation.columns, row, strict=True)
+    return {column.name: value for column, value in pairs if column.name in names and value is not UNCHANGED}
+
+
+@contextmanager
+def _origin_session(own: Connection, subscription: str) -> Iterator[None]:
+    """Mark writes with the subscription's origin, so that they are never mistaken for local writes."""
+    own.execute(
+        "SELECT pg_replication_origin_session_setup('pg_' || oid) FROM pg_subscription "
+        "WHERE subname = %s AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())",
+        (subscription,),
+    )
+    try:
+        yield
+    finally:
+        if not own.closed:
+            own.execute("SELECT pg_replication_origin_session_reset()")

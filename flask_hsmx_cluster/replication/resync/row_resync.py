@@ -1,0 +1,495 @@
+"""Replaces rows of shared tables with the peer's, in bulk and in one local transaction.
+
+Only keys that either gateway changed since the fork are replaced. The new rows come from one snapshot of the peer at a
+known WAL position, where replication then continues. The commit that replaces the rows also stores that position in the
+subscription's origin, so rows and position still match after a crash.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+from uuid import UUID
+
+from psycopg import sql
+from psycopg.types.json import Jsonb
+
+from ..postgres import copy_in
+from ..postgres.catalog import Name, SharedTable, describe_counterparts
+from ..postgres.connections import Connection
+from ..postgres.owner_rights import Owner, Owners
+from ..postgres.row_sql import Key, Rows, identifiers, json_object, listed, row_text, suspend_checks, text
+from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
+from ..storage.quarantine_store import Source
+from .verify import CHUNK_ROWS, Range, differing_keys, digest, next_chunk, row_digests
+
+#: Keys that are held in memory before they are written to a temporary table.
+MAX_BUFFERED_KEYS: Final = 50_000
+#: Rows that are fetched at once from the peer.
+FETCH_ROWS: Final = 10_000
+
+#: Avoided to force index lookups: the planner misjudges joins of a new temporary table with a large one.
+_SCANNING_JOINS: Final = ("hashjoin", "mergejoin")
+#: Avoided where the planner has no statistics, as of a quarantine that was just written. It would take that for empty.
+_LOOPING_JOINS: Final = ("nestloop",)
+
+_QUARANTINE: Final = """
+INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name,
+    operation, key, new_row, old_row, note)
+SELECT {batch}, {node}, {term}, 0, pg_current_wal_lsn(), now(), {schema}, {name}, change.*, {note}
+FROM ({changes}) AS change (operation, key, new_row, old_row)
+WHERE NOT EXISTS (SELECT FROM ({excepted}) AS d (schema_name, table_name, key)
+                  WHERE d.schema_name = {schema} AND d.table_name = {name} AND d.key = change.key)
+"""
+_CHANGE_TYPES: Final = ("text", "jsonb", "jsonb", "jsonb")
+_DIRTY_KEYS: Final = "SELECT schema_name, table_name, key FROM hsmx_cluster.dirty_key"
+_DIRTY: Final = """
+SELECT ARRAY(SELECT key ->> name FROM unnest(%s::text[]) AS name) FROM hsmx_cluster.dirty_key
+WHERE schema_name = %s AND table_name = %s AND key IS NOT NULL
+"""
+_DIRTY_TABLES: Final = b"""
+SELECT schema_name, table_name, bool_or(key IS NULL) FROM hsmx_cluster.dirty_key GROUP BY 1, 2
+"""
+_CREATED_KEYS: Final = b"CREATE TEMP TABLE hsmx_created (schema_name text, table_name text, key jsonb) ON COMMIT DROP"
+_FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = %s AND table_name = %s"
+
+
+@dataclass
+class _Table:
+    """One table whose rows are being replaced.
+
+    A key is *known* where its row is here, or this gateway has changed it. Any other one is simply added.
+
+    :param shared: as the peer has it; ``here``: as this one has.
+    """
+
+    number: int
+    shared: SharedTable
+    here: SharedTable
+    owner: Owner
+    whole: bool = False
+    #: Rows that are replaced, and rows that are new here.
+    known: int = 0
+    unknown: int = 0
+
+    def __post_init__(self) -> None:
+        self.theirs = Rows(self.shared)
+        self.ours = Rows(self.shared, self.here)
+
+    def temporary(self, kind: str) -> sql.Identifier:
+        """Return the name of one of its temporary tables."""
+        return sql.Identifier("pg_temp", f"hsmx_{kind}_{self.number}")
+
+    def run(self, template: str, **more: sql.Composable) -> int:
+        """Run a :meth:`statement` as the table's owner, and return how many rows it affected."""
+        return self.owner.execute(self.statement(template, **more))
+
+    def select(self, template: str, types: Sequence[str], **more: sql.Composable) -> sql.Composed:
+        """Return a query for the superuser, with the rows that a :meth:`statement` gives the table's owner."""
+        return self.owner.select(self.statement(template, **more), types)
+
+    def statement(self, template: str, **more: sql.Composable) -> sql.Composed:
+        """Return SQL in which ``t`` is the table, ``o`` an old row of it, ``n`` a new one, and ``k`` a key."""
+        shared = self.shared
+        rows = self.ours
+        stored_key = rows.stored("t", shared.key)
+        parts: dict[str, sql.Composable] = {
+            kind: self.temporary(kind) for kind in ("raw", "keys", "new", "saved", "kept")
+        }
+        noted = sql.SQL("EXISTS (SELECT FROM {} AS k WHERE k.known AND {})").format(
+            parts["keys"], rows.same(stored_key, rows.key("k"))
+        )
+        return sql.SQL(template).format(
+            **parts,
+            **more,
+            table=self.here.identifier,
+            only=self.here.only,
+            source=rows.source,
+            schema=shared.schema,
+            name=shared.name,
+            columns=identifiers(shared.columns),
+            key=listed(rows.key("")),
+            touched=rows.condition if self.whole else sql.SQL("{} AND {}").format(rows.condition, noted),
+            n_columns=listed(rows.fields("n")),
+            n_is_t=rows.same(rows.key("n"), stored_key),
+            n_is_o=rows.same(rows.key("n"), rows.key("o")),
+            k_is_o=rows.same(rows.key("k"), rows.key("o")),
+        )
+
+    def pairing(self) -> tuple[sql.Composed, sql.Composed]:
+        """Return SQL that pairs an old row with its new one, and SQL for the column ``nth`` that both need for it."""
+        if self.shared.key:
+            return self.statement("{n_is_o}"), sql.SQL("1").format()
+        old, new, either = (row_text(self.ours.fields(alias)) for alias in ("o", "n", ""))
+        same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)  # a row may be there several times
+        return same, sql.SQL("row_number() OVER (PARTITION BY {})").format(either)
+
+    def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
+        """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
+        names = columns or self.shared.columns
+        return json_object(names, self.ours.fields(alias, map(self.shared.swapped, names)))
+
+
+class Replacement:
+    """Collects keys, fetches their rows, and puts them in place.
+
+    :param owners: a transaction in this gateway's database. It fires no ordinary triggers from now on.
+    :param peer: connection to the peer's, in a transaction of the snapshot.
+    :param tables: what the peer publishes.
+    :raises SchemaMismatch: a table or column is missing here.
+    """
+
+    def __init__(self, owners: Owners, peer: Connection, tables: Sequence[SharedTable]) -> None:
+        self._own = owners.connection
+        self._peer = peer
+        self._own.execute("SET LOCAL session_replication_role = replica")
+        ours = describe_counterparts(self._own, tables)
+        self._tables: dict[Name, _Table] = {}
+        for number, shared in enumerate(tables):
+            local_table = ours[shared.schema, shared.name]
+            self._tables[shared.schema, shared.name] = _Table(number, shared, local_table, owners.of(local_table.oid))
+        self._buffered_keys: dict[Name, set[tuple[bool, Key]]] = {}
+        self._count = 0
+        self._raw: set[Name] = set()
+        self.rows = 0
+
+    def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
+        """Note a row to replace; None, or a table without key: all rows of the table.
+
+        :param ours: this gateway changed it, not the peer.
+        """
+        table = self._tables[name]
+        if key is None or not table.shared.key:
+            table.whole = True
+            return
+        buffered = self._buffered_keys.setdefault(name, set())
+        before = len(buffered)
+        buffered.add((ours, key))
+        self._count += len(buffered) - before
+        if self._count >= MAX_BUFFERED_KEYS:
+            self._flush()
+
+    def add_dirty(self) -> None:
+        """Add the keys of quarantined changes from ``dirty_key``."""
+        for schema, name, whole in self._own.execute(_DIRTY_TABLES).fetchall():
+            table = self._tables.get((schema, name))
+            if table is None:
+                continue
+            if whole:
+                self.add((schema, name), None, ours=True)
+            dirty_rows = self._own.execute(_DIRTY, (list(table.shared.key), schema, name)).fetchall()
+            for (key,) in dirty_rows:
+                self.add((schema, name), None if None in key else tuple(key), ours=True)
+
+    def add_differences(self, only: Collection[Name] | None = None) -> None:
+        """Note every row that differs, by comparing tables in the snapshot; nobody may write here meanwhile.
+
+        :param only: these tables; None: all.
+        """
+        for name, table in self._tables.items():
+            if only is not None and name not in only:
+                continue
+            shared = table.theirs
+            mirror = table.ours
+            if not table.shared.key:
+                if digest(self._own, mirror, Range()) != digest(self._peer, shared, Range()):
+                    self.add(name, None, ours=True)
+                continue
+            after: Key | None = None
+            while True:
+                part, peer_digest = next_chunk(self._peer, shared, after, CHUNK_ROWS)
+                if digest(self._own, mirror, part) != peer_digest:
+                    own_digests = row_digests(self._own, mirror, part)
+                    for key in differing_keys(own_digests, row_digests(self._peer, shared, part)):
+                        self.add(name, key, ours=True)
+                after = part.upto
+                if after is None:
+                    break
+
+    def fetch(self) -> None:
+        """Get the new rows of all keys noted."""
+        self._flush()
+        for name, table in self._touched_tables():
+            self._create(table, "new", table.ours.source)
+            if table.whole:
+                self._copy(table.theirs.source, table, known=True)
+            elif name in self._raw:
+                self._sort_keys(table)
+                if table.known:
+                    self._fetch_keys(table, known=True)
+            self._own.execute(table.statement("ANALYZE {new}"))
+
+    def _sort_keys(self, table: _Table) -> None:
+        """Separate known keys from new ones. They are sorted, so that neighbouring rows are handled together."""
+        shape = "SELECT {key}, true AS ours, true AS theirs, true AS known FROM {source} AS o"
+        self._create(table, "keys", table.statement(shape))
+        with self._planning_without(_SCANNING_JOINS):
+            table.run(
+                "INSERT INTO {keys} SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
+                "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
+                "GROUP BY {key} ORDER BY {key}) AS k "
+                "LEFT JOIN (SELECT {key}, true AS here FROM {source} AS o) AS o ON {k_is_o}"
+            )
+        self._own.execute(table.statement("ANALYZE {keys}"))
+        counted = table.statement("SELECT count(*) FILTER (WHERE known), count(*) FILTER (WHERE NOT known) FROM {keys}")
+        [(table.known, table.unknown)] = table.owner.fetch(counted, ["int8", "int8"])
+
+    @contextmanager
+    def _planning_without(self, joins: Sequence[str]) -> Iterator[None]:
+        for name in joins:
+            self._own.execute(f"SET LOCAL enable_{name} = off".encode())
+        yield
+        for name in joins:
+            self._own.execute(f"SET LOCAL enable_{name} = on".encode())
+
+    def keep_bases(self) -> None:
+        """Store the base of each quarantined change, using the rows fetched from the peer.
+
+        If only this gateway changed a row, the peer's row is the value at the fork. If both did, that value is lost,
+        and the change will be shown as a conflict.
+        """
+        with self._planning_without(_LOOPING_JOINS):
+            for _, table in self._touched_tables():
+                if table.shared.key and not table.whole:
+                    self._keep_bases(table)
+
+    def _keep_bases(self, table: _Table) -> None:
+        self._own.execute(
+            table.statement(
+                "CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id, q.key, "
+                "row_number() OVER (PARTITION BY q.batch, q.key ORDER BY q.id) = 1 AS is_first "
+                "FROM hsmx_cluster.quarantine AS q WHERE q.schema_name = {schema} AND q.table_name = {name} "
+                "AND q.batch IN (SELECT batch FROM hsmx_cluster.dirty_key)"
+            )
+        )
+        table.owner.take(table.temporary("kept"))
+        self._own.execute(table.statement("ANALYZE {kept}"))
+        key = table.shared.key
+        parsed = table.ours.renamed(table.ours.parsed(sql.SQL("q.key ->> {}").format(name) for name in key), key)
+        changes = table.statement("(SELECT q.id, q.is_first, {parsed} FROM {kept} AS q OFFSET 0)", parsed=parsed)
+        on_both = table.select(
+            "SELECT o.id FROM {changes} AS o JOIN {keys} AS k ON {k_is_o} WHERE k.ours AND k.theirs",
+            ["int8"],
+            changes=changes,
+        )
+        self._own.execute(
+            sql.SQL(
+                "UPDATE hsmx_cluster.quarantine AS q SET note = {} FROM ({}) AS o (id) "
+                "WHERE q.id = o.id AND q.note = ''"
+            ).format(CHANGED_ON_BOTH, on_both)
+        )
+        bases = table.select(
+            "SELECT o.id, {new_row} FROM {changes} AS o JOIN {keys} AS k ON {k_is_o} JOIN {new} AS n ON {n_is_o} "
+            "WHERE o.is_first AND NOT k.theirs",
+            ["int8", "jsonb"],
+            changes=changes,
+            new_row=table.as_json("n"),
+        )
+        self._own.execute(
+            sql.SQL(
+                "UPDATE hsmx_cluster.quarantine AS q SET old_row = o.base FROM ({}) AS o (id, base) "
+                "WHERE q.id = o.id AND q.operation IN ('update', 'delete') AND q.old_row IS NULL"
+            ).format(bases)
+        )
+
+    def keep_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
+        """Quarantine the rows that are about to be overwritten, when no slot has their history.
+
+        Rows that were already quarantined from a slot are skipped.
+
+        :param only: of these tables; None: of all.
+        """
+        kept = 0
+        for name, table in self._touched_tables():
+            if only is not None and name not in only:
+                continue
+            rows = table.ours
+            old = row_text(rows.fields("o"))
+            new = row_text(rows.fields("n"))
+            same, nth = table.pairing()
+            changes = table.select(
+                "SELECT CASE WHEN n.nth IS NULL THEN 'insert' ELSE 'update' END, {row_key}, {row}, "
+                "CASE WHEN n.nth IS NOT NULL THEN {new_row} END "
+                "FROM (SELECT *, {nth} AS nth FROM ({select} AND {touched}) AS o) AS o "
+                "LEFT JOIN (SELECT *, {nth} AS nth FROM {new}) AS n ON {same} "
+                "WHERE n.nth IS NULL OR {old_text} <> {new_text}",
+                _CHANGE_TYPES,
+                same=same,
+                nth=nth,
+                old_text=old,
+                new_text=new,
+                select=rows.select(table.shared.columns),
+                row_key=table.as_json("o", table.shared.key),
+                row=table.as_json("o"),
+                new_row=table.as_json("n"),
+            )
+            kept += self._quarantine(table, batch, source, changes, _DIRTY_KEYS)
+        return kept
+
+    def keep_deletions(
+        self, batch: UUID, source: Source, only: Collection[Name], created: Iterable[tuple[Name, Values]] | None
+    ) -> int:
+        """Quarantine a deletion for each row that is about to come back, when no slot has its history.
+
+        :param only: of these tables.
+        :param created: the keys that the peer has created since the fork, which were never here. If they are unknown,
+            the deletions get no base, so that each is a conflict for an operator to decide.
+        """
+        self._own.execute(_CREATED_KEYS)
+        with self._own.cursor() as cursor, cursor.copy("COPY pg_temp.hsmx_created FROM STDIN") as copy:
+            for name, key in created or ():
+                copy.write_row((*name, Jsonb(key)))
+        self._own.execute("ANALYZE pg_temp.hsmx_created")
+        kept = 0
+        for table in (table for name, table in self._touched_tables() if name in only):
+            same, nth = table.pairing()
+            changes = table.select(
+                "SELECT text 'delete', {row_key}, NULL::jsonb, {base}::jsonb "
+                "FROM (SELECT *, {nth} AS nth FROM {new}) AS n WHERE NOT EXISTS "
+                "(SELECT FROM (SELECT *, {nth} AS nth FROM ({select} AND {touched}) AS o) AS o WHERE {same})",
+                _CHANGE_TYPES,
+                same=same,
+                nth=nth,
+                select=table.ours.select(table.shared.columns),
+                row_key=table.as_json("n", table.shared.key),
+                base=sql.NULL if created is None else table.as_json("n"),
+            )
+            excepted = f"TABLE pg_temp.hsmx_created UNION ALL {_DIRTY_KEYS}"
+            kept += self._quarantine(table, batch, source, changes, excepted)
+        return kept
+
+    def _quarantine(self, table: _Table, batch: UUID, source: Source, changes: sql.Composed, excepted: str) -> int:
+        """Quarantine what a comparison has found, and return how many changes that were.
+
+        :param changes: a query for the operation, the key, the new row and the old row of each.
+        :param excepted: a query for the schema, the table and the key of those to leave out.
+        """
+        statement = table.statement(
+            _QUARANTINE,
+            batch=sql.Literal(batch),
+            node=sql.Literal(source.node),
+            term=sql.Literal(source.term),
+            note=sql.Literal(FOUND_BY_COMPARISON),
+            changes=changes,
+            excepted=sql.SQL(excepted),
+        )
+        with self._planning_without(_LOOPING_JOINS):
+            return self._own.execute(statement).rowcount
+
+    def apply(self) -> None:
+        """Put the new rows in the place of the old ones.
+
+        Rows that are gone, or whose unique values have changed, are deleted before any new one comes: such a value may
+        have moved from row to row. The others are updated where they are, which touches the fewest pages.
+        """
+        with self._planning_without(_SCANNING_JOINS):
+            for _, table in self._touched_tables():
+                with suspend_checks(self._own, table.shared, table.here):
+                    self._apply(table)
+        for name in self._tables:
+            self._own.execute(_FORGET_DIRTY, name)
+
+    def _apply(self, table: _Table) -> None:
+        insert = "INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE SELECT {n_columns} FROM {new} AS n"
+        if not table.shared.key:
+            table.run("DELETE FROM {only} AS t WHERE {touched}")
+            self.rows += table.run(insert)
+        elif table.whole or table.known:
+            self._replace_known(table)
+            self.rows += table.run(insert + " WHERE NOT EXISTS (SELECT FROM {source} AS o WHERE {n_is_o})")
+        if table.unknown:
+            self.rows += self._fetch_keys(table, known=False)
+
+    def _replace_known(self, table: _Table) -> None:
+        """Delete and update. A row that is deleted to be inserted again keeps its local columns."""
+        shared = table.shared
+        rows = table.ours
+        local = table.here.local
+        pinned = table.here.pinned
+        self._own.execute(table.statement("CREATE INDEX ON {new} ({key})"))
+        self._create(table, "saved", rows.select(shared.key + local))
+        table.run(
+            "WITH gone AS (DELETE FROM {only} AS t WHERE {touched} AND NOT EXISTS (SELECT FROM {new} AS n "
+            "WHERE {n_is_t} AND {before} = {after}) RETURNING {to_save}) INSERT INTO {saved} SELECT * FROM gone",
+            before=row_text(rows.stored("t", pinned)),
+            after=row_text(rows.fields("n", pinned)),
+            to_save=listed(rows.stored("t", shared.key + local)),
+        )
+        # Mirrored columns are always set: the trigger swaps whatever they hold.
+        if others := [name for name in shared.columns if name not in pinned or shared.swapped(name) != name]:
+            self.rows += table.run(
+                "UPDATE {only} AS t SET ({others}) = ROW ({n_others}) FROM {new} AS n WHERE {n_is_t} "
+                "AND {before} <> {after}",
+                others=identifiers(others),
+                n_others=listed(rows.fields("n", others)),
+                before=row_text(rows.stored("t", others)),
+                after=row_text(rows.fields("n", others)),
+            )
+        if local:
+            self._own.execute(table.statement("ANALYZE {saved}"))
+            self.rows += table.run(
+                "INSERT INTO {table} ({columns}, {local}) OVERRIDING SYSTEM VALUE "
+                "SELECT {n_columns}, {o_local} FROM {saved} AS o JOIN {new} AS n ON {n_is_o}",
+                local=identifiers(local),
+                o_local=listed(rows.fields("o", local)),
+            )
+
+    def _touched_tables(self) -> list[tuple[Name, _Table]]:
+        return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
+
+    def _flush(self) -> None:
+        """Write the keys that are held to temporary tables."""
+        for name, buffered in self._buffered_keys.items():
+            table = self._tables[name]
+            if name not in self._raw:
+                self._raw.add(name)
+                self._create(table, "raw", table.statement("SELECT {key}, true AS ours FROM {source} AS o"))
+            columns = [*table.ours.aliases(table.shared.key), "ours"]
+            copy_in.load(table.owner, table.temporary("raw"), columns, ((*key, ours) for ours, key in buffered))
+        self._buffered_keys.clear()
+        self._count = 0
+
+    def _fetch_keys(self, table: _Table, *, known: bool) -> int:
+        """Fetch rows by key in large batches, without parsing the keys in Python.
+
+        :param known: those whose rows are to be replaced; else those that are added, straight to the table itself.
+        :return: how many there are.
+        """
+        rows = table.theirs
+        count = 0
+        query = table.select(
+            "SELECT {arrays} FROM (SELECT *, row_number() OVER () / {size} AS part FROM {keys} WHERE known = {known}) "
+            "AS k GROUP BY part",
+            ["text"] * len(table.shared.key),
+            size=sql.Literal(FETCH_ROWS),
+            known=sql.Literal(known),
+            arrays=listed(sql.SQL("array_agg({})::text").format(text(column)) for column in rows.key("k")),
+        )
+        with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
+            cursor.itersize = 1
+            cursor.execute(query)
+            for keys in cursor:
+                count += self._copy(
+                    sql.SQL("(SELECT n.* FROM {} AS k JOIN {} AS n ON {})").format(
+                        rows.keys(keys), rows.source, rows.same(rows.key("k"), rows.key("n"))
+                    ),
+                    table,
+                    known=known,
+                )
+        return count
+
+    def _copy(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
+        """Copy rows of the peer to the table's new rows, or if not ``known`` to the table itself; return how many."""
+        columns = table.shared.columns
+        with self._peer.cursor() as peer_cursor, peer_cursor.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
+            if known:
+                return copy_in.load(table.owner, table.temporary("new"), table.ours.aliases(columns), source)
+            return copy_in.load(table.owner, table.here.identifier, columns, source)
+
+    def _create(self, table: _Table, kind: str, query: sql.Composed) -> None:
+        """Create an empty temporary table with a query's columns. The owner may lack the right to do that."""
+        name = table.temporary(kind)
+        self._own.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(name, query))
+        table.owner.take(name)

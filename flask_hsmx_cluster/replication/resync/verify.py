@@ -1,0 +1,458 @@
+"""Compares the shared rows of both gateways while writes go on.
+
+Each table is walked in chunks of its key. The digest of a chunk is a sum over its rows, so their order does not matter,
+and one row costs each server one hash of its shared columns' text. Where two chunks differ, the rows that do not match
+are *suspects*. Replication lag makes suspects, and so does a collation that puts a row in another chunk. Every suspect
+is therefore read again by its key, in rounds:
+
+* It is *equal* once the passive gateway has a value that the active one had.
+* It *differs* if the passive gateway keeps one other value through all rounds, although it has applied every write.
+* Otherwise it is *unsettled*: it was written all the time, and nothing is known about it.
+
+A table without key is divided into buckets by its rows' hashes, and a bucket is treated as a row.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from psycopg import sql
+from psycopg.rows import TupleRow
+
+from ...core.i18n.sentence import Sentence
+from ..failover import subscriptions
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, SharedTable, describe_counterparts, shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.names import SUBSCRIPTION
+from ..postgres.row_sql import Key, Rows, listed, row_text, text
+from ..scope.scope import Scope
+
+#: Rows of one chunk.
+CHUNK_ROWS: Final = 10_000
+#: Buckets of a table without key; a power of two.
+BUCKETS: Final = 4096
+#: The comparison of a table stops after this many differing keys.
+MAX_KEYS: Final = 1000
+#: Rounds in which a suspect is read. One would not do: a row may change and change back between two readings.
+RECHECK_ROUNDS: Final = 8
+ROUND_INTERVAL_S: Final = 0.05
+#: How long the passive gateway gets to apply what the active one has written, s.
+APPLY_TIMEOUT_S: Final = 10.0
+#: Bytes of the log that the passive gateway lacks up to a position; None if nothing is kept for it yet.
+_LACKING = """
+SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
+"""
+#: Digest of rows by their key.
+Digests = dict[Key, int]
+
+
+@dataclass(frozen=True)
+class Range:
+    """A key range from ``after`` (exclusive) to ``upto`` (inclusive). None leaves that end open."""
+
+    after: Key | None = None
+    upto: Key | None = None
+
+
+@dataclass(frozen=True)
+class Digest:
+    """The number of rows and the sum of their hashes."""
+
+    rows: int
+    total: int
+
+
+@dataclass(frozen=True)
+class VerifyProgress:
+    """How far a comparison has come.
+
+    :param rows: rows of this table that are compared.
+    :param expected: rows that PostgreSQL believes this table to have.
+    :param all_rows: rows of all tables that are compared, of ``all_expected``.
+    """
+
+    table: str
+    tables_done: int
+    tables: int
+    rows: int
+    expected: int
+    all_rows: int
+    all_expected: int
+
+
+@dataclass(frozen=True)
+class TableResult:
+    """The comparison of one table.
+
+    :param rows: rows of the active gateway that were compared.
+    :param key_columns: () for a table without key, which differs as a whole.
+    :param differing: keys of rows that only one of them has, or that differ; at most :data:`MAX_KEYS`.
+    :param incomplete: there are more of them; the rest of the table was not compared.
+    :param unsettled: rows that were written whenever they were read.
+    :param problem: why the table, or a part of it, could not be compared.
+    """
+
+    table: str
+    rows: int = 0
+    key_columns: tuple[str, ...] = ()
+    differing: tuple[Key, ...] = ()
+    incomplete: bool = False
+    unsettled: int = 0
+    problem: str = ""
+
+    @property
+    def equal(self) -> bool:
+        return not (self.differing or self.incomplete or self.unsettled or self.problem)
+
+
+@dataclass(frozen=True)
+class VerifyResult:
+    """The comparison of all shared tables."""
+
+    tables: tuple[TableResult, ...]
+    seconds: float
+
+    @property
+    def equal(self) -> bool:
+        return all(table.equal for table in self.tables)
+
+
+@dataclass(frozen=True)
+class Replicas:
+    """Both gateways' databases. The connections are in autocommit mode, and nobody else uses them meanwhile.
+
+    :param active: where writes go on.
+    :param passive_id: node id of the passive gateway.
+    """
+
+    active: Connection
+    passive: Connection
+    scope: Scope
+    passive_id: str
+
+
+def verify(
+    active: Connection,
+    passive: Connection,
+    scope: Scope,
+    passive_id: str,
+    *,
+    progress: Callable[[VerifyProgress], None] = lambda _: None,
+    chunk: int = CHUNK_ROWS,
+) -> VerifyResult:
+    """Compare the shared tables of both gateways. See :class:`Replicas` for the first parameters.
+
+    :param chunk: rows of one chunk.
+    :raises DatabaseFailure: a connection fails.
+    :raises SchemaMismatch: the passive gateway lacks a table or column.
+    """
+    begun = time.monotonic()
+    with failures(Sentence("The data cannot be compared")):
+        tables = plan_comparisons(Replicas(active, passive, scope, passive_id), chunk)
+        expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
+        results: list[TableResult] = []
+
+        def report(rows: int) -> None:
+            number = len(results)
+            before = sum(result.rows for result in results)
+            table_rows = max(rows, expected[number])
+            total = before + table_rows + sum(expected[number + 1 :])
+            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, table_rows, before + rows, total))
+
+        for comparison in tables.values():
+            results.append(comparison.run(report))
+    unpublished = Sentence("The active gateway does not publish this table.")
+    results += [
+        TableResult(declared.name.removeprefix("public."), problem=unpublished)
+        for declared in scope.shared()
+        if (declared.schema, declared.table) not in tables
+    ]
+    return VerifyResult(tuple(results), time.monotonic() - begun)
+
+
+def plan_comparisons(replicas: Replicas, chunk: int = CHUNK_ROWS) -> dict[Name, TableComparison]:
+    """Return a comparison for each table that the active gateway publishes."""
+    tables: dict[Name, TableComparison] = {}
+    for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
+        published = shared_tables(replicas.active, publications, replicas.scope)
+        stored = describe_counterparts(replicas.passive, list(published.values()))
+        declared = shared_tables(replicas.passive, publications, replicas.scope)
+        copied = subscriptions.subscribed_tables(replicas.passive, subscription)
+        for name, table in published.items():
+            comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
+            if not copied.get(name):
+                comparison.obstacle = Sentence("The passive gateway has not copied this table yet.")
+            elif name in declared and not _publishes_all(table, declared[name]):
+                comparison.obstacle = Sentence("The active gateway publishes other rows or columns of this table.")
+    return dict(sorted(tables.items()))
+
+
+def _publishes_all(published: SharedTable, declared: SharedTable) -> bool:
+    """Return whether the active gateway publishes all that the passive one shares. Only that can be read."""
+    columns = {column for column in declared.columns if column in published.every}
+    return published.rows == declared.rows and columns <= set(published.columns)
+
+
+class TableComparison:
+    """The comparison of one table.
+
+    :param table: as the active gateway has it; ``stored``: as the passive one has.
+    :ivar obstacle: why it cannot be compared, if that is known beforehand.
+    """
+
+    def __init__(
+        self, replicas: Replicas, subscription: str, table: SharedTable, stored: SharedTable, chunk: int
+    ) -> None:
+        self.table = table
+        self.obstacle = ""
+        self._active = replicas.active
+        self._passive = replicas.passive
+        self._subscription = subscription
+        # The bulk stream may deliver a commit that stays invisible on the active gateway until the main one confirms.
+        self._slots = [subscriptions.slot_of(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
+        self._source = Rows(table)
+        self._mirror = Rows(table, stored)
+        self._chunk = chunk
+        self._read = digests_of if table.key else bucket_digests
+        self._rows = 0
+        self._unsettled: set[Key] = set()
+
+    def run(self, report: Callable[[int], None]) -> TableResult:
+        """Compare the table, up to :data:`MAX_KEYS` differences. ``report`` gets the rows that are done."""
+        keys: set[Key] = set()
+        problem = self.obstacle
+        if not problem:
+            try:
+                with failures(Sentence("The table cannot be read")), closing(self.differences(report)) as differences:
+                    for key in differences:
+                        keys.add(key if self.table.key else ())
+                        if len(keys) > MAX_KEYS:
+                            break
+            except DatabaseFailure as error:
+                if self._active.closed or self._passive.closed:
+                    raise
+                problem = error.message
+        return TableResult(
+            str(self.table),
+            self._rows,
+            self.table.key,
+            differing=tuple(sorted(keys)[:MAX_KEYS]),
+            incomplete=len(keys) > MAX_KEYS,
+            unsettled=len(self._unsettled),
+            problem=problem,
+        )
+
+    def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
+        """Yield the key of each row that differs, or the number of each bucket. A key may come twice.
+
+        :raises DatabaseFailure: the passive gateway does not catch up.
+        """
+        batch: set[Key] = set()
+        with closing(self._find_suspects(report)) as suspects:
+            for key in suspects:
+                batch.add(key)
+                if len(batch) >= self._chunk:
+                    yield from self._recheck(batch)
+                    batch = set()
+        yield from self._recheck(batch)
+
+    def _find_suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+        """Yield the keys that do not match at the first reading."""
+        if not self.table.key:
+            self._rows = digest(self._active, self._source, Range()).rows
+            yield from differing_keys(
+                bucket_digests(self._active, self._source), bucket_digests(self._passive, self._mirror)
+            )
+            report(self._rows)
+            return
+        part, active = next_chunk(self._active, self._source, None, self._chunk)
+        with ThreadPoolExecutor(1) as executor:
+            while True:
+                passive = executor.submit(digest, self._passive, self._mirror, part)
+                # The active gateway reads the next chunk while the passive one reads this.
+                following = part.upto and next_chunk(self._active, self._source, part.upto, self._chunk)
+                if passive.result() != active:
+                    yield from self._find_mismatches(part)
+                self._rows += active.rows
+                report(self._rows)
+                if not following:
+                    return
+                part, active = following
+
+    def _find_mismatches(self, part: Range) -> Iterator[Key]:
+        """Yield the keys of a range that do not match. On the passive gateway it may have any number of rows."""
+        unmatched = row_digests(self._active, self._source, part)
+        for key, value in _paged_digests(self._passive, self._mirror, part):
+            if unmatched.pop(key, None) != value:
+                yield key
+        yield from unmatched
+
+    def _recheck(self, suspects: set[Key]) -> list[Key]:
+        """Read suspects again, and return those that differ."""
+        active_values: dict[Key, set[int | None]] = defaultdict(set)
+        passive_values: dict[Key, set[int | None]] = defaultdict(set)
+        for number in range(RECHECK_ROUNDS + 1):
+            if not suspects:
+                break
+            if number:  # the first reading clears most suspects without a wait
+                time.sleep(ROUND_INTERVAL_S)
+                self._wait_for_apply()
+            before = self._read(self._active, self._source, suspects)
+            passive = self._read(self._passive, self._mirror, suspects)
+            suspects = {key for key in suspects if passive.get(key) != before.get(key)}
+            after = self._read(self._active, self._source, suspects) if suspects else {}
+            for key in suspects:
+                active_values[key] |= {before.get(key), after.get(key)}
+                if number:
+                    passive_values[key].add(passive.get(key))
+            suspects = {key for key in suspects if passive.get(key) not in active_values[key]}
+        unsettled = {key for key in suspects if len(passive_values[key]) > 1}
+        self._unsettled |= unsettled
+        return sorted(suspects - unsettled)
+
+    def _wait_for_apply(self) -> None:
+        position = fetch_one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
+        deadline = time.monotonic() + APPLY_TIMEOUT_S
+        while (lacking := fetch_one(self._active, _LACKING, position, self._slots)) is None or lacking > 0:
+            if time.monotonic() > deadline:
+                size = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
+                behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
+                raise DatabaseFailure(
+                    behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
+                )
+            time.sleep(0.005)
+        # After a failover the slot is advanced without anything being applied.
+        streams = subscriptions.streams(self._passive)
+        if not any(stream.enabled and stream.name == self._subscription for stream in streams):
+            raise DatabaseFailure(Sentence("Replication stopped during the comparison."), Sentence("Try again later."))
+
+
+# Digests -----------------------------------------------------------------------------------------------------------
+
+
+def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int) -> tuple[Range, Digest]:
+    """Return the range of the next rows behind a key, and their digest; the last range is open."""
+    query = sql.SQL(
+        "WITH part AS MATERIALIZED (SELECT {key}, {row} AS digest FROM {rows} AS t WHERE {where} "
+        "ORDER BY {key} LIMIT {size}) SELECT count(*), coalesce(sum(digest), 0), "
+        "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
+    ).format(
+        key=listed(rows.key("t")),
+        row=_row_digest_sql(rows),
+        rows=rows.source,
+        where=_range_condition(rows, Range(after)),
+        size=size,
+        texts=_key_texts_sql(rows),
+        down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
+    )
+    [(count, total, last)] = _fetch(connection, rows, query, ["int8", "numeric", "text[]"])
+    return Range(after, tuple(last) if count == size else None), Digest(count, int(total))
+
+
+def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
+    """Return the digest of a range."""
+    query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
+        _row_digest_sql(rows), rows.source, _range_condition(rows, part)
+    )
+    [(count, total)] = _fetch(connection, rows, query, ["int8", "numeric"])
+    return Digest(count, int(total))
+
+
+def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
+    """Return the digest of each row of a range."""
+    return _query_digests(connection, rows, _where_clause(rows, part))
+
+
+def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
+    """Return the digest of each existing row with one of these keys."""
+    return _query_digests(
+        connection,
+        rows,
+        sql.SQL("JOIN {} AS k ON {}").format(
+            rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))
+        ),
+    )
+
+
+def bucket_digests(connection: Connection, rows: Rows, buckets: Collection[Key] | None = None) -> Digests:
+    """Return the digest of each of these buckets that has rows; None: of all. It reads the whole table."""
+    query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
+    totals = _fetch(
+        connection, rows, query.format(BUCKETS - 1, _row_digest_sql(rows), rows.source), ["int8", "numeric"]
+    )
+    digests: Digests = {(str(bucket),): int(total) for bucket, total in totals}
+    return digests if buckets is None else {key: digests[key] for key in buckets if key in digests}
+
+
+def differing_keys(left: Digests, right: Digests) -> set[Key]:
+    """Return the keys that only one gateway has, or whose rows differ."""
+    return {key for key, _ in left.items() ^ right.items()}
+
+
+def _query_digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
+    digests: Digests = {}
+    for key, value in _fetch_digests(connection, rows, which):
+        # A table that has lost its unique index may have a key twice.
+        digests[key] = digests.get(key, 0) + value
+    return digests
+
+
+def _paged_digests(connection: Connection, rows: Rows, part: Range) -> Iterator[tuple[Key, int]]:
+    """Yield the key and digest of each row of a range, however large it is."""
+    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(listed(rows.key("t")), CHUNK_ROWS)
+    while True:
+        page = _fetch_digests(connection, rows, _where_clause(rows, part) + order)
+        yield from page
+        if len(page) < CHUNK_ROWS:
+            return
+        part = Range(page[-1][0], part.upto)
+
+
+def _fetch_digests(connection: Connection, rows: Rows, which: sql.Composed) -> list[tuple[Key, int]]:
+    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(
+        _key_texts_sql(rows), _row_digest_sql(rows), rows.source, which
+    )
+    types = [*["text"] * len(rows.table.key), "int8"]
+    return [(tuple(key), value) for *key, value in _fetch(connection, rows, query, types)]
+
+
+def _fetch(connection: Connection, rows: Rows, query: sql.Composed, types: Sequence[str]) -> list[TupleRow]:
+    """Run a query on the table: on the subscriber as its owner, and on the publisher as the peer role."""
+    if rows.here is None:
+        return connection.execute(query).fetchall()
+    with owner_rights.transaction(connection) as owners:
+        return owners.of(rows.here.oid).fetch(query, types)
+
+
+def _where_clause(rows: Rows, part: Range) -> sql.Composed:
+    return sql.SQL("WHERE {}").format(_range_condition(rows, part))
+
+
+def _row_digest_sql(rows: Rows) -> sql.Composed:
+    return sql.SQL("hashtextextended({}, 0)").format(row_text(rows.fields("t")))
+
+
+def _key_texts_sql(rows: Rows) -> sql.Composed:
+    return listed(map(text, rows.key("t")))
+
+
+def _range_condition(rows: Rows, part: Range) -> sql.Composable:
+    conditions = [
+        rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
+        for sign, bound in ((">", part.after), ("<=", part.upto))
+        if bound is not None
+    ]
+    return sql.SQL(" AND ").join(conditions) if conditions else sql.SQL("true")
+
+
+def _estimate_rows(connection: Connection, table: SharedTable) -> int:
+    oids = [relation.oid for relation in table.relations if not relation.partitioned]
+    query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
+    return int(fetch_one(connection, query, oids) or 0)

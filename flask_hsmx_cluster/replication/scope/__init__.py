@@ -1,0 +1,1 @@
+"""What is shared: the host's declarations, and the tables that they cover."""

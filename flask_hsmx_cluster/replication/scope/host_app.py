@@ -1,0 +1,71 @@
+"""The host's database and its declared scope, as the web app knows them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from sqlalchemy import MetaData
+
+from ...core.web.state import state
+from ..rules import Declaration, rules_where
+from .coverage import Coverage, build_coverage
+from .declare import Declared, read
+from .host_database import Models, is_postgresql, models, url_of
+
+
+@dataclass(frozen=True)
+class HostDatabase:
+    """The database of one app.
+
+    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None.
+    :param metadata: the host's tables, if it has given them itself.
+    :param declarations: the declarations made with :meth:`HSMXCluster.scope`, by table.
+    """
+
+    db: Any
+    metadata: MetaData | None
+    declarations: Mapping[str, Declaration]
+    configured_url: str | None
+    local_interfaces: str
+
+    def is_replicable(self) -> bool:
+        return is_postgresql(self.url())
+
+    def url(self) -> str | None:
+        """Return the URL of the host's database, or None."""
+        return self.configured_url or url_of(self.db)
+
+    def models(self) -> Models:
+        """Return the host's tables."""
+        return models(self.db, self.metadata, self.configured_url)
+
+    def tables(self) -> MetaData | None:
+        """Return the tables of the shared database, or None."""
+        return self.models().shared
+
+    def declared(self) -> Declared:
+        """Return the replication scope as currently declared.
+
+        :raises ConfigError: a declaration cannot work; names table and field.
+        """
+        tables = self.models()
+        return read(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
+
+    def coverage(self) -> Coverage:
+        """Return what is shared of each table and field, and why.
+
+        :raises ConfigError: a declaration cannot work; names table and field.
+        """
+        return build_coverage(self.tables(), self.declared(), replicable=self.is_replicable(), call=state().call)
+
+    def scope_json(self) -> str:
+        """Return the replication scope for the agent; empty if nothing can be replicated."""
+        has_tables = self.tables() is not None or self.declarations
+        return self.declared().scope.to_json() if has_tables and self.is_replicable() else ""
+
+
+def host_database() -> HostDatabase:
+    """Return the database of the current app."""
+    return state().part(HostDatabase)

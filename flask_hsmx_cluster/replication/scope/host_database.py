@@ -1,0 +1,136 @@
+"""Finds the host's database URL and models from the extension's arguments."""
+
+from __future__ import annotations
+
+import functools
+import re
+import sys
+from dataclasses import dataclass, field
+from typing import Any
+
+from flask import current_app
+from sqlalchemy import URL, Engine, MetaData
+from sqlalchemy.engine import make_url
+
+from ...errors import ConfigError
+
+_OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
+
+
+@dataclass(frozen=True)
+class Models:
+    """The host's tables.
+
+    :param shared: those of the database that is replicated; None if none are known.
+    :param elsewhere: those of its other databases, by the name of their bind.
+    """
+
+    shared: MetaData | None
+    elsewhere: dict[str, MetaData] = field(default_factory=dict)
+
+
+def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
+    """Return the host's tables.
+
+    :param metadata: the metadata that the host passed explicitly.
+    :param url: the shared database's URL, if configured.
+    """
+    binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
+    if metadata is None:
+        bind = None if url else _only_bind(db)
+        candidate = binds.get(bind) if bind else getattr(db, "metadata", None)
+        metadata = candidate if isinstance(candidate, MetaData) else _only_declarative_base(db)
+    others = {name: bound for name, bound in binds.items() if bound is not metadata and bound.tables}
+    if not others:
+        return Models(metadata)
+    place = _database_address(make_url(url or url_of(db) or ""))
+    same = [
+        others.pop(name)
+        for name in list(others)
+        if name in db.engines and _database_address(db.engines[name].url) == place
+    ]
+    if same:  # several binds may name one database
+        parts = [*filter(None, [metadata]), *same]
+        metadata = MetaData()
+        for table in (table for part in parts for table in part.tables.values() if table.key not in metadata.tables):
+            table.to_metadata(metadata).info = table.info
+    return Models(metadata, {name or "default": bound for name, bound in others.items()})
+
+
+def _database_address(url: URL) -> tuple[object, ...]:
+    host = url.query.get("host", url.host)
+    is_local = host in (None, "localhost", "127.0.0.1", "::1", "/run/postgresql", "/var/run/postgresql")
+    return url.get_backend_name(), is_local or host, str(url.query.get("port", url.port or 5432)), url.database
+
+
+def _only_declarative_base(db: Any) -> MetaData | None:
+    """Return the metadata of the only declarative base. Flask-SQLAlchemy-Lite does not track models."""
+    if not hasattr(type(db), "engines"):
+        return None
+    from sqlalchemy.orm import DeclarativeBase, DeclarativeBaseNoMeta
+
+    candidates = {
+        base.metadata
+        for kind in (DeclarativeBase, DeclarativeBaseNoMeta)
+        for base in kind.__subclasses__()
+        if base.metadata.tables and not base.__module__.startswith("flask_hsmx_cluster.")
+    }
+    return candidates.pop() if len(candidates) == 1 else None
+
+
+def hide_from_alembic(*_sender: object) -> None:
+    """Keep Alembic's autogenerate from dropping the cluster's tables. Does nothing unless it is already imported."""
+    if "alembic.autogenerate" in sys.modules:
+        _register_comparator()
+
+
+@functools.cache
+def _register_comparator() -> None:
+    from alembic.autogenerate import comparators
+
+    def leave_out(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
+        ours = {name for name in schemas if _OUR_SCHEMAS.fullmatch(name or "")}
+        schemas -= ours  # Alembic 1.18 and later compare tables after this, earlier ones before
+        upgrade.ops[:] = [operation for operation in upgrade.ops if getattr(operation, "schema", None) not in ours]
+
+    comparators.dispatch_for("schema")(leave_out)
+
+
+def is_postgresql(url: str | None) -> bool:
+    """Return whether a database can be replicated."""
+    return url is not None and make_url(url).get_backend_name() == "postgresql"
+
+
+def url_of(db: Any) -> str | None:
+    """Return the URL of the database behind a Flask-SQLAlchemy object or an engine."""
+    if db is None:
+        return None
+    if isinstance(db, Engine):
+        engine = db
+    else:
+        try:
+            bind = _only_bind(db)
+            engine = db.engines[bind] if bind else db.engine
+        except RuntimeError:
+            raise ConfigError(
+                f"The db passed to HSMXCluster is not set up for the app {current_app.name!r}.",
+                "Call db.init_app(app), and pass the db that the models use.",
+            ) from None
+    return str(engine.url.render_as_string(hide_password=False))
+
+
+def _only_bind(db: Any) -> str | None:
+    """Return Flask-SQLAlchemy's only bind if there is no default database.
+
+    :raises ConfigError: there are several.
+    """
+    binds = current_app.config.get("SQLALCHEMY_BINDS") or {}
+    if not hasattr(type(db), "engines") or current_app.config.get("SQLALCHEMY_DATABASE_URI") or None in binds:
+        return None
+    if len(binds) > 1:
+        raise ConfigError(
+            f"SQLALCHEMY_BINDS names several databases ({', '.join(map(str, binds))}), and none is the default one.",
+            "Set HSMX_CLUSTER_DATABASE_URL to the URL of the shared database, and pass its tables to "
+            "HSMXCluster: metadata=db.metadatas[...].",
+        )
+    return next(iter(binds), None)

@@ -1,0 +1,332 @@
+"""The layout of shared tables, and whether the passive gateway can store the active gateway's rows.
+
+Pure: :mod:`..prepare.table_checks` reads layouts from a database. The active gateway's rows go to the passive one. So the
+passive gateway may have more than the active one, never less: it is migrated first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Annotated, NotRequired, TypedDict
+
+from ...core.i18n.sentence import Sentence, joined, printable_only
+from ...core.values import OMIT_DEFAULT, REQUIRED, max_length, printable, read, write
+from ...errors import Finding
+from .scope import MAX_COLUMNS, digest
+
+#: Types whose values all fit into those after them.
+_WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
+#: Limits of a layout from the peer: text length, constraints and enum labels.
+_MAX_TEXT = 2000
+_MAX_CONSTRAINTS = 200
+_MAX_LABELS = 2000
+_Text = Annotated[str, printable(_MAX_TEXT)]
+
+
+@dataclass(frozen=True)
+class ColumnLayout:
+    """One column.
+
+    :param type: as PostgreSQL writes it, with its length.
+    :param travels: it is replicated.
+    :param required: it is NOT NULL.
+    :param filled: the database fills it where a row comes without it.
+    :param generated: it is computed.
+    """
+
+    refuses_unknown_keys = True
+
+    name: _Text
+    type: _Text
+    travels: bool = True
+    required: bool = False
+    filled: bool = False
+    generated: bool = False
+
+
+class ColumnLayoutJson(TypedDict):
+    name: str
+    type: str
+    travels: bool
+    required: bool
+    filled: bool
+    generated: bool
+
+
+class LayoutJson(TypedDict):
+    name: str
+    columns: list[ColumnLayoutJson]
+    key: list[str]
+    constraints: list[str]
+    labels: NotRequired[list[list[str]]]
+
+
+@dataclass(frozen=True)
+class Layout:
+    """One shared table as a database has it.
+
+    :param name: schema and table with a dot between them.
+    :param key: columns that identify a row for the replication; () if the whole row does, or nothing.
+    :param constraints: definitions of unique indexes and checks, without their names.
+    :param labels: the values of its enums, each after its column's name.
+    """
+
+    name: _Text
+    columns: Annotated[tuple[ColumnLayout, ...], max_length(MAX_COLUMNS)]
+    key: Annotated[tuple[_Text, ...], REQUIRED] = ()
+    constraints: Annotated[tuple[_Text, ...], max_length(_MAX_CONSTRAINTS), REQUIRED] = ()
+    labels: Annotated[tuple[tuple[_Text, _Text], ...], max_length(_MAX_LABELS), OMIT_DEFAULT] = ()
+
+    def digest(self) -> str:
+        """Return a digest of everything that must agree. Local columns are ignored."""
+        data = self.to_dict()
+        return digest(
+            {**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_column_name)}
+        )
+
+    def to_dict(self) -> LayoutJson:
+        """Return the form that is sent to the peer, within the limits of :meth:`from_dict`."""
+        labels = self.labels if len(self.labels) <= _MAX_LABELS else ()
+        data: LayoutJson = write(replace(self, constraints=self.constraints[:_MAX_CONSTRAINTS], labels=labels))
+        return data
+
+    @classmethod
+    def from_dict(cls, data: object) -> Layout:
+        return read(cls, data)
+
+
+def one_line(text: str) -> str:
+    """Return a text that fits into a layout. A long or multi-line text is cut, and gets a digest as suffix."""
+    if len(text) <= _MAX_TEXT and text.isprintable():
+        return text
+    return f"{printable_only(text[:200], ' ')}… {digest(text)}"
+
+
+def compare_layouts(
+    active: Mapping[str, Layout], passive: Mapping[str, Layout], active_name: str, passive_name: str
+) -> list[Finding]:
+    """Return what keeps the active gateway's rows from being stored on the passive one, or may do so.
+
+    :param active: what the active gateway publishes, by name.
+    :param passive: the same tables on the passive one, as far as it has them.
+    :param active_name: the display name.
+    """
+    findings: list[Finding] = []
+    for name, layout in sorted(active.items()):
+        if name in passive:
+            findings += _TablePair(layout, passive[name], active_name, passive_name).findings()
+        else:
+            findings.append(
+                Finding(
+                    "schema_table_missing",
+                    Sentence(
+                        "%(active_name)s shares the table %(name)s, but %(passive_name)s does not have it.",
+                        active_name=active_name,
+                        name=name,
+                        passive_name=passive_name,
+                    ),
+                    migration_remedy(passive_name),
+                )
+            )
+    return findings
+
+
+def migration_remedy(name: str) -> str:
+    """Return the remedy where a gateway's tables are older than the peer's."""
+    return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
+
+
+class _TablePair:
+    """One table on both gateways."""
+
+    def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
+        self._active = active
+        self._passive = passive
+        self._a = active_name
+        self._p = passive_name
+        self._sent = {column.name: column for column in active.columns if column.travels and not column.generated}
+        self._passive_columns = {column.name: column for column in passive.columns}
+
+    def findings(self) -> Iterator[Finding]:
+        yield from self._check_missing_columns()
+        for name, sent in self._sent.items():
+            if name in self._passive_columns:
+                yield from self._check_column(sent, self._passive_columns[name])
+        for name, passive_column in self._passive_columns.items():
+            if name not in self._sent:
+                yield from self._check_extra_column(passive_column)
+        yield from self._check_identity()
+        yield from self._check_constraints()
+        yield from self._check_enum_labels()
+
+    def _check_missing_columns(self) -> Iterator[Finding]:
+        if missing := [name for name in self._sent if name not in self._passive_columns]:
+            yield Finding(
+                "schema_column_missing",
+                Sentence(
+                    "The table %(name)s has no column %(missing)s on %(passive)s, but it does on %(active)s.",
+                    name=self._active.name,
+                    missing=", ".join(missing),
+                    passive=self._p,
+                    active=self._a,
+                ),
+                migration_remedy(self._p),
+            )
+
+    def _check_column(self, sent: ColumnLayout, passive_column: ColumnLayout) -> Iterator[Finding]:
+        name = f"{self._active.name}.{sent.name}"
+        if passive_column.generated:
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s is computed on %(passive)s and stored on %(active)s.",
+                    name=name,
+                    passive=self._p,
+                    active=self._a,
+                ),
+                Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."),
+            )
+        elif sent.type != passive_column.type:
+            fits = fits_into(sent.type, passive_column.type)
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s is %(type)s on %(passive)s and %(sent)s on %(active)s.",
+                    name=name,
+                    type=passive_column.type,
+                    passive=self._p,
+                    sent=sent.type,
+                    active=self._a,
+                ),
+                Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a)
+                if fits
+                else migration_remedy(self._p),
+                blocking=not fits,
+            )
+        if passive_column.required and not sent.required:
+            yield Finding(
+                "schema_column_required",
+                Sentence(
+                    "The column %(name)s is nullable on %(active)s but not on %(passive)s. The first "
+                    "NULL stops replication.",
+                    name=name,
+                    active=self._a,
+                    passive=self._p,
+                ),
+                Sentence("Migrate %(active)s soon.", active=self._a),
+                blocking=False,
+            )
+
+    def _check_extra_column(self, passive_column: ColumnLayout) -> Iterator[Finding]:
+        name = f"{self._active.name}.{passive_column.name}"
+        if passive_column.required and not passive_column.filled and not passive_column.generated:
+            yield Finding(
+                "schema_column_required",
+                Sentence(
+                    "The column %(name)s on %(passive)s is NOT NULL and has no default, and %(active)s "
+                    "does not send it.",
+                    name=name,
+                    passive=self._p,
+                    active=self._a,
+                ),
+                Sentence("Give it a default in the database (server_default), or make it nullable."),
+            )
+        elif passive_column.filled and not passive_column.generated and not self._active.key:
+            yield Finding(
+                "schema_column_more",
+                Sentence(
+                    "The column %(name)s has a default and exists on %(passive)s only. The table has no "
+                    "key, so replication stops at the first update or deletion.",
+                    name=name,
+                    passive=self._p,
+                ),
+                Sentence("Migrate %(active)s now.", active=self._a),
+            )
+        elif passive_column.travels and not passive_column.generated:
+            yield Finding(
+                "schema_column_more",
+                Sentence("The column %(name)s exists on %(passive)s only.", name=name, passive=self._p),
+                Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a),
+                blocking=False,
+            )
+
+    def _check_identity(self) -> Iterator[Finding]:
+        # An active gateway without a key sends whole rows.
+        if self._active.key and set(self._active.key) != set(self._passive.key):
+            keys = [", ".join(key) or Sentence("no key") for key in (self._active.key, self._passive.key)]
+            yield Finding(
+                "schema_key_differs",
+                Sentence(
+                    "The key of %(name)s is (%(keys)s) on %(active)s and (%(other_keys)s) on %(passive)s.",
+                    name=self._active.name,
+                    keys=keys[0],
+                    active=self._a,
+                    other_keys=keys[1],
+                    passive=self._p,
+                ),
+                joined([Sentence("Use the same key on both gateways."), migration_remedy(self._p)]),
+            )
+
+    def _check_enum_labels(self) -> Iterator[Finding]:
+        passive_labels = set(self._passive.labels)
+        enums = {column for column, _ in passive_labels}
+        if missing := [
+            (column, label)
+            for column, label in self._active.labels
+            if column in enums and (column, label) not in passive_labels
+        ]:
+            column, label = missing[0]
+            yield Finding(
+                "schema_column_differs",
+                Sentence(
+                    "The column %(name)s.%(column)s allows %(label)s on %(active)s but not on %(passive)s.",
+                    name=self._active.name,
+                    column=column,
+                    label=repr(label),
+                    active=self._a,
+                    passive=self._p,
+                ),
+                migration_remedy(self._p),
+            )
+
+    def _check_constraints(self) -> Iterator[Finding]:
+        if more := [rule for rule in self._passive.constraints if rule not in self._active.constraints]:
+            yield Finding(
+                "schema_constraint_more",
+                Sentence(
+                    "The table %(name)s has a constraint on %(passive)s that it lacks on %(active)s: "
+                    "%(more)s. A row that violates it would stop replication.",
+                    name=self._active.name,
+                    passive=self._p,
+                    active=self._a,
+                    more=f"{more[0]:.120}",
+                ),
+                Sentence("Migrate %(active)s soon.", active=self._a),
+                blocking=False,
+            )
+
+
+def fits_into(narrow: str, wide: str) -> bool:
+    """Return whether a column of the second type takes every value of one of the first."""
+    (narrow, narrow_length) = _split_type(narrow)
+    (wide, wide_length) = _split_type(wide)
+    for family in _WIDER:
+        if narrow in family and wide in family:
+            if family.index(narrow) < family.index(wide):
+                return not wide_length
+            return narrow == wide and (not wide_length or _is_shorter(narrow_length, wide_length))
+    return False
+
+
+def _is_shorter(length: str, other: str) -> bool:
+    return length.isdecimal() and other.isdecimal() and int(length) <= int(other)
+
+
+def _split_type(type_name: str) -> tuple[str, str]:
+    name, _, length = type_name.partition("(")
+    return name, length.rstrip(")")
+
+
+def _column_name(column: ColumnLayoutJson) -> str:
+    return str(column["name"])

@@ -1,0 +1,1 @@
+"""The cluster's own tables and triggers in the host's database."""

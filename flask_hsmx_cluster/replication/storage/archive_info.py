@@ -1,0 +1,34 @@
+"""An archive, as the replicator describes it to the agent, the peer and the REST API."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from ...core.values import keeps_unknown_keys, named
+
+
+@keeps_unknown_keys
+class ArchivedTable(TypedDict):
+    """``table`` is the original's qualified name, ``copy`` its name in the archive. ``rows`` is an estimate."""
+
+    table: str
+    copy: str
+    rows: int
+    bytes: int
+
+
+@named("AsideSet")
+@keeps_unknown_keys
+class Archive(TypedDict):
+    """The tables that were archived together, in the schema ``name``. Only the largest are ``listed``.
+
+    ``kept_at`` is empty if the time is unknown. ``current`` marks the archive of the present or last cluster.
+    """
+
+    name: str
+    kept_at: str
+    tables: int
+    rows: int
+    bytes: int
+    current: bool
+    listed: list[ArchivedTable]

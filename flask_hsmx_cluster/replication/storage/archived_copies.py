@@ -1,0 +1,139 @@
+"""Archives: copies of this gateway's tables, made before they are cleared.
+
+Each archive (*set* in the API) is a schema. It stays until an operator deletes it. The cluster never reads it again.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ...errors import RequestRefused
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe
+from ..postgres.connections import Connection, fetch_one, table
+from ..postgres.row_sql import identifiers, listed
+from .archive_info import Archive, ArchivedTable
+from .schema import let_owners_read
+
+#: The current archive. Older ones get a timestamp suffix.
+ASIDE: Final = "hsmx_cluster_aside"
+#: PostgreSQL cuts longer names, bytes.
+MAX_NAME_LENGTH: Final = 63
+#: Sets that are listed, the newest first, and tables of each, the largest first.
+MAX_ARCHIVES: Final = 20
+MAX_TABLES: Final = 50
+#: Tables that are dropped at once: each takes a lock.
+DROP_BATCH_TABLES: Final = 100
+
+_ARCHIVE_NAME: Final = re.compile(rf"{ASIDE}(_[0-9]{{14}}([0-9]{{6}})?)?")
+_ARCHIVES: Final = """
+SELECT n.nspname, coalesce(obj_description(n.oid, 'pg_namespace'), ''), count(c.oid),
+       coalesce(sum(greatest(c.reltuples, 0)), 0)::int8, coalesce(sum(pg_total_relation_size(c.oid)), 0)::int8
+FROM pg_namespace n LEFT JOIN pg_class c ON c.relnamespace = n.oid AND c.relkind = 'r'
+WHERE n.nspname ~ %s GROUP BY n.oid, n.nspname ORDER BY n.nspname = %s DESC, n.nspname DESC
+"""
+_TABLES: Final = """
+SELECT coalesce(obj_description(c.oid, 'pg_class'), c.relname), c.relname::text, greatest(c.reltuples, 0)::int8,
+       pg_total_relation_size(c.oid)
+FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' ORDER BY 4 DESC, 2 LIMIT %s
+"""
+
+
+def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
+    """Make copies of tables. The comment of each has the table's whole name.
+
+    :param stamp: sets them apart from other copies of the same tables.
+    """
+    for source in describe(connection, [TableSpec(*name) for name in names]).values():
+        _copy_table(connection, source, stamp)
+    let_owners_read(connection)
+
+
+def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
+    qualified_name = f"{source.schema}.{source.name}"
+    copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
+    if not fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
+        connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
+        at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
+        connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
+    # Values of the host's own types are kept as text: the copy must not keep a migration from dropping a type.
+    columns = listed(
+        sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
+        for name, column in source.every.items()
+    )
+    types = [column.declared if column.type.portable else "text" for column in source.every.values()]
+    with owner_rights.transaction(connection) as owners:
+        rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
+        connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, identifiers(source.every), rows))
+    connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
+    connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
+
+
+def rotate(connection: Connection) -> None:
+    """Rename the current archive, so that the next copy starts a new one."""
+    if fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
+        rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
+        former = sql.Identifier(f"{ASIDE}_{make_timestamp(connection)}")
+        connection.execute(rename.format(sql.Identifier(ASIDE), former))
+
+
+def list_archives(connection: Connection) -> list[Archive]:
+    """Return the archives, newest first."""
+    archives = connection.execute(_ARCHIVES.encode(), (f"^{_ARCHIVE_NAME.pattern}$", ASIDE)).fetchmany(MAX_ARCHIVES)
+    return [
+        Archive(
+            name=name,
+            kept_at=kept_at,
+            tables=tables,
+            rows=rows,
+            bytes=size,
+            listed=_list_largest_tables(connection, name),
+            current=name == ASIDE,
+        )
+        for name, kept_at, tables, rows, size in archives
+    ]
+
+
+def _list_largest_tables(connection: Connection, name: str) -> list[ArchivedTable]:
+    tables = connection.execute(_TABLES.encode(), (name, MAX_TABLES))
+    return [ArchivedTable(table=original, copy=copy, rows=rows, bytes=size) for original, copy, rows, size in tables]
+
+
+def drop_archive(connection: Connection, name: str) -> Archive:
+    """Delete an archive and return its description. Dependent objects, such as views, prevent this.
+
+    :raises RequestRefused: there is no such archive, or it is being written.
+    """
+    known = {archive["name"]: archive for archive in list_archives(connection)} if _ARCHIVE_NAME.fullmatch(name) else {}
+    if name not in known:
+        raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
+    if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
+        raise RequestRefused(
+            Sentence("This archive cannot be deleted during the initial copy."),
+            Sentence("Wait for the copy to finish."),
+        )
+    while tables := connection.execute(_TABLES.encode(), (name, DROP_BATCH_TABLES)).fetchall():
+        names = sql.SQL(", ").join(table(name, copy) for _original, copy, *_size in tables)
+        connection.execute(sql.SQL("DROP TABLE {}").format(names))
+    connection.execute(sql.SQL("DROP SCHEMA {}").format(sql.Identifier(name)))
+    return known[name]
+
+
+def make_timestamp(connection: Connection) -> str:
+    """Return the transaction's time for names, to the microsecond: no two are the same."""
+    return str(fetch_one(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
+
+
+def _shorten_name(name: str) -> str:
+    """Return a name that PostgreSQL won't truncate. A digest keeps shortened names distinct."""
+    encoded = name.encode()
+    if len(encoded) <= MAX_NAME_LENGTH:
+        return name
+    digest = hashlib.sha256(encoded).hexdigest()[:16]
+    return f"{encoded[: MAX_NAME_LENGTH - 17].decode(errors='ignore')} {digest}"

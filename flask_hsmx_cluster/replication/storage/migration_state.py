@@ -1,0 +1,187 @@
+"""How far a database is migrated, and whether the passive gateway may take the active one's rows."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Final
+
+from ...core.i18n.sentence import Sentence
+from ...core.values import read
+from ...errors import ConfigError, Finding
+from ..postgres.catalog import SchemaMismatch, TableSpec, describe
+from ..postgres.connections import Connection, fetch_one
+from ..postgres.names import SCHEMA
+from ..rules import Local, rule_for
+from ..scope.scope import Scope, TableScope
+from .migration_config import MIGRATED
+
+_IS_INSTALLED: Final = "SELECT to_regprocedure('hsmx_cluster.migration_state()') IS NOT NULL"
+_RECORD_PEER_STEPS: Final = b"""
+INSERT INTO hsmx_cluster.peer_steps AS known (term, skipped) SELECT term, %s::text[] FROM hsmx_cluster.node
+ON CONFLICT (single) DO UPDATE SET term = excluded.term, skipped = excluded.skipped
+WHERE (known.term, known.skipped) IS DISTINCT FROM (excluded.term, excluded.skipped)
+"""
+_ADOPT: Final = """
+INSERT INTO hsmx_cluster.new_table SELECT relation FROM CAST(%s::oid AS regclass) AS relation
+WHERE hsmx_cluster.read_as(hsmx_cluster.acting_role(relation), format('SELECT text '''' FROM %%s LIMIT 1', relation))
+    IS NULL ON CONFLICT DO NOTHING
+"""
+_MARK: Final = b"""
+INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name, key)
+VALUES (gen_random_uuid(), 'hsmx_cluster', %s, to_jsonb(%s::bigint))
+"""
+_UNMARK: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE (schema_name, table_name) = ('hsmx_cluster', %s)"
+_UNWRITTEN: Final = """
+SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key, hsmx_cluster.node
+               WHERE (schema_name, table_name) = ('hsmx_cluster', %s) AND key = to_jsonb(term))
+"""
+
+
+@dataclass(frozen=True)
+class MigrationState:
+    """One gateway's database. A step is named after the revision at which it starts, see :mod:`.migration_triggers`.
+
+    :param running: the command is migrating it.
+    :param migrated: the command has changed it, and the gateways have not resynced since.
+    :param taken: the steps that it has taken in this cluster.
+    :param skipped: those whose data its rows lack.
+    :param new_tables: the tables into which a step has moved shared data while they were not replicated.
+    """
+
+    revision: str
+    running: bool
+    migrated: bool
+    taken: tuple[str, ...]
+    skipped: tuple[str, ...]
+    new_tables: tuple[tuple[str, str], ...]
+
+
+def read_state(connection: Connection) -> MigrationState | None:
+    """Return None for a gateway with version 0.1 or 0.2."""
+    if not fetch_one(connection, _IS_INSTALLED):
+        return None
+    state: MigrationState = read(MigrationState, fetch_one(connection, "SELECT hsmx_cluster.migration_state()"))
+    return state
+
+
+def exchange_steps(own: Connection, active: Connection) -> MigrationState | None:
+    """On the passive gateway: report the steps taken here, store those skipped there, and return the state there.
+
+    The active gateway's new tables are shared here too, unless the migration has given this gateway rows of its own.
+    """
+    state = read_state(active)
+    own.execute(_RECORD_PEER_STEPS, (list(state.skipped) if state else None,))
+    if state is not None:
+        taken = fetch_one(own, "SELECT ARRAY(SELECT revision FROM hsmx_cluster.migration_step ORDER BY 1)")
+        active.execute("SELECT hsmx_cluster.report_steps(%s::text[])", (taken,))
+    if state is not None and state.new_tables:
+        for table in describe(own, [TableSpec(*name) for name in state.new_tables]).values():
+            if table.logged:
+                own.execute(_ADOPT, (table.oid,))
+    return state
+
+
+def require_same_revision(own: Connection, active: Connection, name: str, active_name: str) -> None:
+    """Check that the rows of the active gateway mean the same here. Equal tables do not show that.
+
+    :raises SchemaMismatch: the command has migrated only one gateway, or is still running.
+    """
+    peer_state = exchange_steps(own, active)
+    own_state = read_state(own)
+    if own_state is None or peer_state is None:
+        return
+    if own_state.running or peer_state.running:
+        raise SchemaMismatch(
+            Sentence("A migration is running on %(name)s.", name=name if own_state.running else active_name),
+            Sentence("Wait for it to finish."),
+        )
+    if (own_state.migrated or peer_state.migrated) and own_state.revision != peer_state.revision:
+        raise SchemaMismatch(
+            Sentence(
+                "%(name)s has the revision %(revision)s, and %(active)s has %(active_revision)s.",
+                name=name,
+                revision=revision_name(own_state.revision),
+                active=active_name,
+                active_revision=revision_name(peer_state.revision),
+            ),
+            Sentence(
+                "Install the new firmware on %(name)s, and run `hsmx-cluster migrate --in-place` there.",
+                name=active_name,
+            )
+            if peer_state.revision in own_state.taken and own_state.revision not in peer_state.taken
+            else Sentence("Install the new firmware on %(name)s, and run `hsmx-cluster migrate` there.", name=name),
+        )
+
+
+def is_pending(*connections: Connection) -> bool:
+    """Return whether the command has begun to migrate one of these databases, and they have not resynced since."""
+    return any(state.running or state.migrated for state in map(read_state, connections) if state is not None)
+
+
+def revision_name(revision: str) -> str:
+    """Return a revision as Alembic's commands take it."""
+    return revision or "base"
+
+
+def mark_migrated(connection: Connection, term: int | None) -> None:
+    """Have the next resync compare every row.
+
+    :param term: this gateway's, if it has no unreplicated writes.
+    """
+    unmark_migrated(connection)
+    connection.execute(_MARK, (MIGRATED, term))
+
+
+def unmark_migrated(connection: Connection) -> None:
+    connection.execute(_UNMARK, (MIGRATED,))
+
+
+def is_unwritten(connection: Connection) -> bool:
+    """Return whether this gateway's rows differ only by a migration: it has not been active since."""
+    return bool(fetch_one(connection, _UNWRITTEN, MIGRATED))
+
+
+def forget_own_rows(connection: Connection) -> None:
+    """Before every row is replaced: drop the keys, which may be of a former type, and the need for receipts."""
+    connection.execute("DELETE FROM hsmx_cluster.dirty_key WHERE schema_name <> %s", (SCHEMA,))
+    connection.execute("UPDATE hsmx_cluster.migration_step SET has_data = false WHERE has_data")
+
+
+def undeclared_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+    """Yield the new tables that are shared until a firmware declares them."""
+    state = read_state(connection)
+    for schema, name in state.new_tables if state else ():
+        if scope.find(schema, name) is None and not isinstance(rule_for(name), Local):
+            with suppress(ConfigError):  # a name that no model could have either
+                yield TableScope(schema, name, "shared")
+
+
+def skipped_step_findings(connection: Connection, name: str) -> Iterator[Finding]:
+    """Yield a finding if this gateway's rows lack the data of a step."""
+    state = read_state(connection)
+    if state is not None and state.skipped:
+        yield skipped_step_finding(name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()"))
+
+
+def skipped_step_finding(name: str, step: str, active: bool) -> Finding:
+    """Return the finding about a gateway whose rows lack the data of a step."""
+    revision = revision_name(step)
+    return Finding(
+        "data_step_skipped",
+        Sentence(
+            "%(name)s lacks the shared rows that the migration after the revision %(revision)s writes under "
+            "may_write().",
+            name=name,
+            revision=revision,
+        ),
+        Sentence(
+            "On %(name)s, downgrade to %(revision)s and upgrade again, now that it is active.",
+            name=name,
+            revision=revision,
+        )
+        if active
+        else Sentence("Run the migration on the active gateway too."),
+        blocking=active,
+    )

@@ -1,0 +1,148 @@
+"""Detects changes to the cluster's publications, and other publications that make writes fail.
+
+The catalog rows of the publications are recorded with the transaction that wrote them. A change is therefore found even
+if it was undone, or made while the agent was down. Either way a slot has missed rows.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from typing import Final
+
+from psycopg import sql
+from psycopg.errors import InvalidColumnReference, LockNotAvailable
+
+from ...core.i18n.sentence import Sentence
+from ...errors import Finding
+from ..postgres import owner_rights
+from ..postgres.connections import Connection
+from ..postgres.names import PUBLICATIONS, SCHEMA
+
+log = logging.getLogger(__name__)
+# These are not a versioned schema step, so that a downgrade stays possible.
+_TABLES: Final = b"""
+-- The catalog rows of the cluster's publications as they were created. The member 0 is the publication itself.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
+    publication name, member oid, version xid NOT NULL, PRIMARY KEY (publication, member));
+-- Publications that were put back after a change, until the slot that missed rows is dropped.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_gap (publication name PRIMARY KEY);
+"""
+# Every version writes guard() at its start. Only those that keep the record write detoast(), in the same transaction.
+_FORGET_AFTER_DOWNGRADE: Final = b"""
+DELETE FROM hsmx_cluster.publication_row WHERE (
+    SELECT count(DISTINCT xmin::text) > 1 FROM pg_proc
+    WHERE pronamespace = 'hsmx_cluster'::regnamespace AND proname IN ('guard', 'detoast'))
+"""
+_CATALOG_ROWS: Final = f"""
+SELECT pubname AS publication, member, version FROM pg_publication p, LATERAL (
+    SELECT 0::oid, p.xmin
+    UNION ALL SELECT prrelid, r.xmin FROM pg_publication_rel r WHERE prpubid = p.oid
+    UNION ALL SELECT pnnspid, n.xmin FROM pg_publication_namespace n WHERE pnpubid = p.oid) AS part (member, version)
+WHERE pubname = ANY('{{{",".join(PUBLICATIONS)}}}')
+"""
+# A dropped table is harmless. The event triggers update the record of a table that a migration publishes again.
+_ALTERED: Final = f"""
+SELECT publication FROM hsmx_cluster.publication_row AS recorded
+FULL JOIN ({_CATALOG_ROWS}) AS present USING (publication, member)
+WHERE CASE
+    WHEN recorded.version = present.version THEN false
+    WHEN recorded.version IS NULL THEN EXISTS (SELECT FROM hsmx_cluster.publication_row)
+    WHEN member = 0 THEN true
+    WHEN present.version IS NULL THEN (SELECT true FROM pg_class WHERE oid = member)
+    ELSE true END
+UNION SELECT publication FROM hsmx_cluster.publication_gap
+"""
+#: Shared tables and the cluster's own that another publication has with a row filter or a column list.
+_RESTRICTED: Final = b"""
+SELECT pubname::text, nspname::text, relname::text, c.oid,
+    (SELECT min(attname::text) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped)
+FROM pg_publication p JOIN pg_publication_rel r ON prpubid = p.oid
+JOIN pg_class c ON c.oid = prrelid JOIN pg_namespace n ON n.oid = relnamespace
+WHERE pubname <> ALL(%s) AND (pubupdate OR pubdelete) AND num_nonnulls(prqual, prattrs) > 0
+    AND (nspname = 'hsmx_cluster'
+         OR coalesce(pg_partition_root(c.oid), c.oid) IN (SELECT member FROM hsmx_cluster.publication_row))
+ORDER BY 1, 2, 3
+"""
+_TABLES_DIGEST: Final = b"""
+SELECT coalesce(sum(hashtext(concat(c.oid, relname, relreplident,
+    ARRAY(SELECT xmin::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum),
+    ARRAY(SELECT concat(tgname, tgenabled) FROM pg_trigger WHERE tgrelid = c.oid ORDER BY tgname)))), 0)
+    + (SELECT count(*) FROM hsmx_cluster.new_table) + (SELECT count(*) FROM hsmx_cluster.migration_step)
+FROM hsmx_cluster.publication_row JOIN pg_class c ON c.oid = member
+"""
+
+
+def install(connection: Connection) -> None:
+    """Create the record, or empty it if an older version has run since. Call this before replacing the functions."""
+    connection.execute(_TABLES)
+    connection.execute(_FORGET_AFTER_DOWNGRADE)
+
+
+def altered_publications(connection: Connection) -> list[str]:
+    """Return the cluster's publications that somebody has changed or dropped, until that is mended."""
+    return sorted(name for (name,) in connection.execute(_ALTERED.encode(), prepare=True))
+
+
+def mark_gaps(connection: Connection) -> None:
+    """Remember the altered publications, before they are recreated in this transaction."""
+    connection.execute(f"INSERT INTO hsmx_cluster.publication_gap {_ALTERED} ON CONFLICT DO NOTHING".encode())
+
+
+def record(connection: Connection) -> None:
+    """Record the publications that this transaction has created."""
+    connection.execute("DELETE FROM hsmx_cluster.publication_row")
+    connection.execute(f"INSERT INTO hsmx_cluster.publication_row {_CATALOG_ROWS}".encode())
+
+
+def publications_with_gaps(connection: Connection) -> list[str]:
+    """Return the publications whose slot has missed rows."""
+    return [name for (name,) in connection.execute("SELECT publication FROM hsmx_cluster.publication_gap")]
+
+
+def clear_gaps(connection: Connection) -> None:
+    connection.execute("DELETE FROM hsmx_cluster.publication_gap")
+
+
+def tables_digest(connection: Connection) -> int:
+    """Return a number that changes with a published table's name, columns, replica identity or triggers."""
+    return int(connection.execute(_TABLES_DIGEST, prepare=True).fetchall()[0][0])
+
+
+def check_foreign(connection: Connection) -> Iterator[Finding]:
+    """Yield the other publications that make writes to a shared table fail. Take the cluster's tables out of such."""
+    restricted = connection.execute(_RESTRICTED, (list(PUBLICATIONS),), prepare=True).fetchall()
+    for publication, schema, name, oid, column in restricted:
+        table = sql.Identifier(schema, name)
+        if not _refuses_writes(connection, table, oid, column):
+            continue
+        if schema == SCHEMA:
+            connection.execute(sql.SQL("ALTER PUBLICATION {} DROP TABLE {}").format(sql.Identifier(publication), table))
+            log.warning("%s.%s was removed from the publication %s, which made writes fail", schema, name, publication)
+            continue
+        yield Finding(
+            "table_publication",
+            Sentence(
+                "The publication %(publication)s makes UPDATE or DELETE fail on the shared table %(name)s.",
+                publication=publication,
+                name=f"{schema}.{name}",
+            ),
+            Sentence(
+                "In that publication, filter the table's rows by key columns only, and list every key column. "
+                "Or publish only inserts."
+            ),
+        )
+
+
+def _refuses_writes(connection: Connection, table: sql.Identifier, oid: int, column: str) -> bool:
+    """Return whether PostgreSQL refuses to plan an UPDATE or a DELETE because of a publication."""
+    try:
+        with owner_rights.transaction(connection) as owners:
+            connection.execute("SET LOCAL lock_timeout = '5ms'")
+            plans = sql.SQL("EXPLAIN DELETE FROM {0}; EXPLAIN UPDATE {0} SET {1} = DEFAULT")
+            owners.of(oid).execute(plans.format(table, sql.Identifier(column)))
+    except InvalidColumnReference:
+        return True
+    except LockNotAvailable:
+        return False  # the next check decides
+    return False

@@ -1,0 +1,100 @@
+"""The vocabulary of quarantined changes and their selection, shared by the web app, the agent and the worker."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, NotRequired, TypedDict, get_args
+
+from ...core.values import between, matches, max_length, one_of
+
+Operation = Literal["insert", "update", "delete", "truncate"]
+#: Values by column, as text. A column that a change left as it was may be missing.
+Values = dict[str, str | None]
+State = Literal["kept", "reapplied", "discarded"]
+ROW_STATES: tuple[str, ...] = get_args(State)
+#: The states that a filter accepts; "" matches all.
+STATES = (*ROW_STATES, "")
+#: The fields of a quarantined change that hold column values.
+ValueField = Literal["key", "new_row", "old_row"]
+VALUE_FIELDS: Final[tuple[ValueField, ...]] = get_args(ValueField)
+#: The ``note`` of a row is stored and compared, so these texts never change. The peer changed the row too:
+CHANGED_ON_BOTH = "changed on the other gateway, too"
+#: The row was found by comparison, because the slot was lost:
+FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
+#: Applied and discarded changes are deleted after this time.
+RETENTION_DAYS = 30
+#: Changes that one request can name.
+MAX_IDS = 1000
+
+Number = Annotated[int, between(0, 2**62)]
+Name = Annotated[str, max_length(200)]
+Ids = Annotated[list[Number], max_length(MAX_IDS)]
+BatchId = Annotated[str, matches("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$")]
+StateName = Annotated[str, one_of("", *ROW_STATES)]
+
+
+class PageArguments(TypedDict):
+    """A filter as the arguments of a request for a page. Version 0.2.0 refuses the optional ones."""
+
+    state: str
+    table: str
+    batch: str
+    after: int
+    limit: int
+    whole: bool
+    ids: NotRequired[list[int]]
+    row: NotRequired[int]
+    transaction: NotRequired[int]
+    grouped: NotRequired[bool]
+
+
+class Selection(TypedDict):
+    """The changes that a bulk action takes. Versions before 0.3 ignore the optional keys."""
+
+    table: Name
+    batch: BatchId
+    ids: Ids
+    upto: Number
+    row: NotRequired[Number]
+    state: NotRequired[StateName]
+
+
+@dataclass(frozen=True)
+class Filter:
+    """Selects rows; an empty condition matches all. Between processes its fields travel as flat arguments."""
+
+    node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
+    state: str = "kept"
+    table: str = ""  #: with or without its schema
+    batch: str = ""  #: the id of one resync
+    ids: Sequence[int] = ()
+    upto: int = 0  #: the newest row that the operator has seen
+    after: int = 0  #: the last row of the previous page
+    limit: int = 50
+    whole: bool = False  #: for exports: long values, and no counts
+    row: int = 0  #: all changes of the same row as the change with this id
+    transaction: int = 0  #: all changes that were committed with the change with this id
+    grouped: bool = False  #: only the first change of each row, every table in turn; ``after`` then counts them
+    decided: bool = False  #: only applied and discarded changes
+
+    def page_arguments(self) -> PageArguments:
+        arguments = PageArguments(
+            state=self.state, table=self.table, batch=self.batch, after=self.after, limit=self.limit, whole=self.whole
+        )
+        if self.ids:
+            arguments["ids"] = list(self.ids)
+        if self.row:
+            arguments["row"] = self.row
+        if self.transaction:
+            arguments["transaction"] = self.transaction
+        if self.grouped:
+            arguments["grouped"] = True
+        return arguments
+
+    def selection(self) -> Selection:
+        """Return the selection without a state: the action implies it."""
+        selection = Selection(table=self.table, batch=self.batch, ids=list(self.ids), upto=self.upto)
+        if self.row:
+            selection["row"] = self.row
+        return selection

@@ -1,0 +1,165 @@
+"""Builds the set-up of each participant from the settings, in the agent."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable
+from dataclasses import dataclass
+from ipaddress import IPv4Interface, IPv6Interface
+from pathlib import Path
+
+from ..core.agent_config import AgentConfig
+from ..core.linux.virtual_mac import device_name
+from ..core.node.cluster import Cluster
+from ..core.settings.model import LinkKind, Settings
+from .config import GuestCheck, declared_services
+from .worker_api import (
+    ChecksSetup,
+    ConntrackSetup,
+    GuestChecksSetup,
+    GuestCheckTarget,
+    HooksSetup,
+    LinkEnds,
+    PassiveInternetSetup,
+    ServicesSetup,
+)
+
+#: Where Debian has its daemons, which are not in everybody's path.
+_DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
+#: The kinds of links that only the gateways use, the preferred one first.
+DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
+#: The fraction of a lease for which the agent may be silent before the worker stops active-only services.
+_WATCHDOG_LEASE_FRACTION = 0.75
+
+
+@dataclass(frozen=True)
+class ParticipantPlan:
+    """What a participant is to do.
+
+    :param setup: is passed to its ``configure`` as JSON.
+    :param delays_activation: the addresses wait for its step ``before_active``.
+    :param delays_handover: a handover waits for its step ``before_passive``.
+    :param needs_proof: the passive gateway must prove that the worker follows its role.
+    """
+
+    setup: object
+    delays_activation: bool = False
+    delays_handover: bool = False
+    needs_proof: bool = True
+
+
+def watchdog_timeout_s(settings: Settings) -> float:
+    """Return how long the agent may be silent before the worker stops active-only services."""
+    return _WATCHDOG_LEASE_FRACTION * settings.advanced.lease_s
+
+
+def find_conntrackd(config: AgentConfig) -> str:
+    """Return the path of conntrackd; empty if it is switched off or not installed."""
+    return (shutil.which(config.conntrack, path=_DAEMON_PATH) or "") if config.conntrack else ""
+
+
+class Planner:
+    """Plans this feature's own participants. A ``plan_`` method returns None if its participant has nothing to do."""
+
+    def __init__(self, cluster: Cluster, config: AgentConfig) -> None:
+        self._cluster = cluster
+        self._config = config
+        self._declared = declared_services(config.services)
+        self._conntrack_directory = Path(config.state_dir, "conntrackd")
+
+    def is_conntrackd_missing(self, settings: Settings) -> bool:
+        """Return whether connections should be replicated, but conntrackd is not installed."""
+        return bool(self._config.conntrack) and not find_conntrackd(self._config) and bool(self._direct_links(settings))
+
+    def has_conntrackd_run(self) -> bool:
+        return self._conntrack_directory.exists()
+
+    def plan_conntrack(self, settings: Settings) -> ParticipantPlan | None:
+        program = find_conntrackd(self._config)
+        links = self._direct_links(settings)
+        if not program or not links:
+            return None
+        cluster = self._cluster
+        # An MTU black hole is left out: were it only last, conntrackd would follow the other gateway back to it.
+        avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
+        virtual_ips = {str(vip.address.ip) for vip in settings.virtual_ips}
+        setup = ConntrackSetup(
+            program=program,
+            directory=str(self._conntrack_directory),
+            links=[link for link in links if link["port"] not in avoided] or links,
+            lease_s=settings.advanced.lease_s,
+            shared=sorted(virtual_ips | {str(network.address.ip) for network in settings.networks}),
+        )
+        # A handover waits until the ends of connections are no longer replicated. conntrackd has a proof of its own.
+        return ParticipantPlan(setup, delays_handover=True, needs_proof=False)
+
+    def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:
+        marker = Path(self._config.state_dir, "passive-internet")
+        links = self._direct_links(settings)
+        if self._config.passive_internet and links:
+            setup = PassiveInternetSetup(marker=str(marker), target=self._config.passive_internet, link=links[0])
+        elif marker.exists():
+            setup = PassiveInternetSetup(marker=str(marker))
+        else:
+            return None
+        return ParticipantPlan(setup, needs_proof=False)
+
+    def plan_services(self, _settings: Settings) -> ParticipantPlan | None:
+        services = self._declared.services
+        if not services:
+            return None
+        active_only = [service for service in services if service.runs_on == "active"]
+        starts_early = any(service.when == "before" for service in active_only)
+        return ParticipantPlan(
+            ServicesSetup(self._config.state_dir, services),
+            delays_activation=starts_early or any(service.refresh for service in services),
+            delays_handover=bool(active_only),
+        )
+
+    def plan_hooks(self, _settings: Settings) -> ParticipantPlan | None:
+        hooks = self._declared.hooks
+        if not hooks:
+            return None
+        steps = {hook.step for hook in hooks}
+        return ParticipantPlan(
+            HooksSetup(self._config.state_dir, hooks, self._declared.runner),
+            delays_activation="before_active" in steps,
+            delays_handover="before_passive" in steps,
+        )
+
+    def plan_checks(self, _settings: Settings) -> ParticipantPlan | None:
+        checks = self._declared.checks
+        return ParticipantPlan(ChecksSetup(self._config.state_dir, checks, self._declared.runner)) if checks else None
+
+    def plan_guest_checks(self, settings: Settings) -> ParticipantPlan | None:
+        targets = tuple(_find_target(check, settings) for check in self._declared.guest_checks)
+        return ParticipantPlan(GuestChecksSetup(targets)) if targets else None
+
+    def _direct_links(self, settings: Settings) -> list[LinkEnds]:
+        """Return both ends of each direct link; empty while there is no other gateway."""
+        node_id = self._cluster.node_id
+        peer = settings.peer_of(node_id)
+        links = []
+        for link in map(settings.link, DIRECT_LINKS):
+            if link is not None and peer is not None and {node_id, peer.node_id} <= link.ends.keys():
+                own_end = link.ends[node_id]
+                peer_end = link.ends[peer.node_id]
+                links.append(LinkEnds(port=own_end.port, own=str(own_end.address.ip), peer=str(peer_end.address.ip)))
+        return links
+
+
+def _find_target(check: GuestCheck, settings: Settings) -> GuestCheckTarget:
+    """Return a check with the address that guests use on its port, and the device that has it."""
+    virtual_ips = [vip for vip in settings.virtual_ips if vip.port == check.port]
+    networks = [network for network in settings.networks if network.port == check.port]
+    network_address = _first_address(check, (network.address for network in networks))
+    virtual_ip = _first_address(check, (vip.address for vip in virtual_ips))
+    device = device_name(check.port) if any(vip.virtual_mac for vip in virtual_ips) else check.port
+    if network_address:
+        return GuestCheckTarget(check, network_address, device, fallback=virtual_ip)
+    return GuestCheckTarget(check, virtual_ip, device)
+
+
+def _first_address(check: GuestCheck, shared: Iterable[IPv4Interface | IPv6Interface]) -> str:
+    fitting = (address for address in shared if (address.version == 6) is check.ipv6 and not address.is_link_local)
+    return next((str(address.ip) for address in fitting), "")

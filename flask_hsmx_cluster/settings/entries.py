@@ -1,0 +1,186 @@
+"""The base of the pages that list, add, change and remove entries: notifications, PPPoE and networks."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Generic, TypeVar
+
+from flask import Blueprint, redirect, url_for
+from wtforms import Field
+
+from ..core.i18n.sentence import joined
+from ..core.i18n.translate import gettext as _
+from ..core.settings import model
+from ..core.settings.json_form import (
+    SettingsJson,
+)
+from ..core.web.access import needs
+from ..core.web.page import PageResponse, http_status, page, ports, require_valid_form, send, show_message
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from . import review, rules
+from .api import GetSettings, SaveResult
+from .client import FormedSettings, if_formed
+from .forms import RevisionForm
+
+
+class EntryForm(RevisionForm):
+    """Adds or changes an entry. A password is never sent back to the browser; an empty one keeps the stored one."""
+
+    #: Distinguishes the forms of a page that has several.
+    kind = ""
+    #: Name of the entry being changed; empty when adding.
+    entry = ""
+    #: The entry's keys, with the values of the fields that the form lacks or the request omits.
+    defaults: Mapping[str, object] = {}
+
+    def entered_values(self) -> dict[str, object]:
+        """Return the input by the entry's keys."""
+        entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
+        return {**self.defaults, **entered, "name": self.entry or self.name.data}
+
+    def _field(self, path: list[str]) -> Field | None:
+        return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
+
+
+Form = TypeVar("Form", bound=EntryForm)
+
+
+class EntryPage(ABC, Generic[Form]):
+    """The views of such a page. An instance serves one request."""
+
+    #: Endpoint and template of the list.
+    endpoint: str
+    edit_template: str
+    #: Form classes by kind.
+    forms: Mapping[str, type[Form]]
+
+    def __init__(self, current: FormedSettings) -> None:
+        self.settings = current["settings"]
+        self.revision = current["revision"]
+        self.node_id = current["node_id"]
+        self.current = current
+
+    @classmethod
+    def register(cls, blueprint: Blueprint, **routes: tuple[str, str]) -> None:
+        """Add the views. Each keyword is the name of a view method, with its path and endpoint."""
+        for action, (path, endpoint) in routes.items():
+            method = "GET" if action in ("index", "edit") else "POST"
+            blueprint.add_url_rule(path, endpoint, cls._view(action, endpoint), methods=[method])
+
+    @classmethod
+    def _view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
+        @needs("view" if action == "index" else "administer")
+        def view(**arguments: str) -> PageResponse:
+            current = if_formed(send(GetSettings()))
+            if current is None:
+                return redirect(url_for(".index"), 303 if action == "remove" else 302)
+            method: Callable[..., PageResponse] = getattr(cls(current), action)
+            return method(**arguments)
+
+        view.__name__ = view.__qualname__ = endpoint  # the host's extensions distinguish views by name
+        return view
+
+    def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> PageResponse:
+        """Show the list and a form for each kind. The form that was ``submitted`` is open and keeps its input."""
+        forms = {
+            kind: submitted if submitted and submitted.kind == kind else form_class(**self.initial())
+            for kind, form_class in self.forms.items()
+        }
+        return self._render(self.endpoint, **{**self.list_context(forms, submitted), **context}), code
+
+    def add(self, kind: str = "") -> PageResponse:
+        form = self.forms[kind]()
+        return self.index(form, code) if (code := self._save(form)) else self.redirect_to_list()
+
+    def edit(self, name: str, kind: str = "") -> PageResponse:
+        kind, data = self.find(name, kind)
+        return self._render(self.edit_template, **self.edit_context(self.forms[kind](**self.initial(**data)), name))
+
+    def change(self, name: str, kind: str = "") -> PageResponse:
+        kind, _data = self.find(name, kind)
+        form = self.forms[kind]()
+        form.entry = name
+        if code := self._save(form):
+            return self._render(self.edit_template, **self.edit_context(form, name)), code
+        return self.redirect_to_list()
+
+    @abstractmethod
+    def remove(self, name: str) -> PageResponse: ...
+
+    @abstractmethod
+    def list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
+
+    def edit_context(self, form: Form, name: str) -> dict[str, object]:
+        return {"form": form, "name": name}
+
+    @abstractmethod
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
+        """Return an entry's kind and form data, or raise :class:`RequestRefused`."""
+
+    @abstractmethod
+    def apply_form(self, form: Form) -> SettingsJson:
+        """Return the settings with a valid form's input, or raise :class:`ChecksFailed`."""
+
+    def check(self, form: Form, wanted: SettingsJson) -> list[Finding]:
+        """Return the findings that the form shows."""
+        return rules.check(model.from_dict(wanted), {self.node_id: ports()})
+
+    def initial(self, **data: object) -> dict[str, object]:
+        """Return the arguments of a form that ignores the request."""
+        return {"formdata": None, "data": {**data, "base_revision": str(self.revision)}}
+
+    def validate_form(self, form: Form) -> SettingsJson | None:
+        """Return the settings with a form's input, or None if it is invalid. Findings are attached to the form."""
+        try:
+            wanted = self.apply_form(form) if form.validate_on_submit() else None
+            return None if wanted is None or form.attach(self.check(form, wanted)) else wanted
+        except ChecksFailed as error:
+            form.attach(error.findings)
+            return None
+
+    def save_removal(self, change: Callable[[], SettingsJson]) -> PageResponse:
+        """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
+        require_valid_form(form := RevisionForm())
+        if form.base_revision.data != str(self.revision):
+            raise RequestRefused(_outdated_finding().text, _outdated_finding().remedy)
+        review.show_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
+        return self.redirect_to_list()
+
+    @classmethod
+    def redirect_to_list(cls) -> PageResponse:
+        return redirect(url_for(f".{cls.endpoint}"), 303)
+
+    def _propose(self, wanted: SettingsJson) -> SaveResult:
+        return review.propose(self.current, wanted, url_for(f".{self.endpoint}"))
+
+    def _render(self, template: str, **context: object) -> str:
+        return page(template, held=self.current, action=RevisionForm(**self.initial()), **context)
+
+    def _save(self, form: Form) -> int | None:
+        """Save a form. If that fails, attach the reasons and return the HTTP status."""
+        if form.base_revision.data != str(self.revision):
+            form.base_revision.data = str(self.revision)
+            form.attach([_outdated_finding()])
+            return 409
+        try:
+            if (wanted := self.validate_form(form)) is None:
+                return 422
+            result = self._propose(wanted)
+        except AgentUnavailable:
+            raise
+        except ChecksFailed as error:
+            form.attach(error.findings)
+            return 422
+        except ClusterError as error:
+            form.attach([Finding(error.code, error.message, error.remedy)])
+            return http_status(error)
+        for warnings in form.findings.values():
+            for warning in warnings:
+                show_message(_(joined([warning.text, warning.remedy])), "warn")
+        review.show_saved(result, len(wanted["nodes"]) > 1)
+        return None
+
+
+def _outdated_finding() -> Finding:
+    return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

@@ -1,0 +1,279 @@
+"""Edits, fetches and reads back both gateways' own addresses, for the page, REST and the command line.
+
+The functions work on settings in dict form, and do not change their arguments.
+The peer's list of ports is untrusted: it may have any names and any length.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from ..core.health.ports import PortJson
+from ..core.i18n.sentence import printable_only
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import ngettext
+from ..core.settings import interfaces
+from ..core.settings.addressing import PORT_NAME
+from ..core.settings.json_form import (
+    InterfaceJson,
+    SettingsJson,
+)
+from ..errors import ClusterError
+from . import fields
+from .api import ListPeerPorts
+from .client import Send
+
+#: Unmatched ports that are reported, and the characters shown of a name.
+MAX_REPORTED = 20
+MAX_NAME_LENGTH = 32
+#: Kinds of dial-up ports. The access concentrator assigns their addresses.
+_DIALLED = frozenset({"ppp", "tun"})
+
+
+@dataclass(frozen=True)
+class Row:
+    """A port with own addresses.
+
+    :param mine: this gateway's configured addresses, or else its current ones.
+    :param other: the peer's configured addresses; empty if the cluster does not manage them.
+    :param stated: the settings have an entry for this port.
+    """
+
+    port: str
+    mine: tuple[str, ...]
+    other: tuple[str, ...]
+    apart: bool
+    stated: bool
+
+
+@dataclass(frozen=True)
+class FetchedAddresses:
+    """The peer's addresses, matched with this gateway's ports.
+
+    :param addresses: its own addresses by port, for ports of the same name.
+    :param unmatched: messages about ports without a match.
+    """
+
+    addresses: Mapping[str, tuple[str, ...]]
+    unmatched: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class ReadBack:
+    """A gateway's current addresses on a port, compared with the settings.
+
+    :param gateway: its name.
+    :param present: None where the gateway has no such port, or has not answered.
+    :param text: the result, for the user.
+    """
+
+    port: str
+    gateway: str
+    wanted: tuple[str, ...]
+    present: tuple[str, ...] | None
+    ok: bool
+    text: str
+
+
+def static(port: PortJson) -> tuple[str, ...]:
+    """Return a port's static addresses, without malformed ones and those from DHCP or a router."""
+    leased = set(port.get("leased", ()))
+    usable = []
+    for text in port.get("addresses", ()):
+        if text not in leased:
+            try:
+                usable.append(str(fields.interface(text)))
+            except ValueError:
+                continue
+    return tuple(usable)
+
+
+def _manageable_addresses(port: PortJson) -> tuple[str, ...]:
+    """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
+    configured = static(port)
+    return configured if len(configured) <= interfaces.MAX_ADDRESSES else ()
+
+
+def addresses(text: str) -> list[str]:
+    """Read addresses with prefix lengths from a text in which commas, semicolons, blanks or line ends separate them.
+
+    :raises ValueError: with a message for the user.
+    """
+    return fields.several(text, fields.interface, interfaces.MAX_ADDRESSES)
+
+
+def cables(settings: SettingsJson, node_id: str) -> list[str]:
+    """Return the ports of a gateway's synchronisation and backup links, which have fields of their own."""
+    return [
+        link["ends"][node_id]["port"]
+        for link in settings["links"]
+        if link["kind"] != "service" and node_id in link["ends"]
+    ]
+
+
+def rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
+    """Return a row for each port that has a static address on this gateway or an entry in the settings."""
+    entries = {item["port"]: item for item in settings.get("interfaces", [])}
+    present = {port["name"]: _manageable_addresses(port) for port in ports if port.get("kind") not in _DIALLED}
+    links = cables(settings, node_id)
+    names = [name for name, own in present.items() if (own or name in entries) and name not in links]
+    table = []
+    for name in [*names, *(name for name in entries if name not in names)]:
+        entry = entries.get(name, {"port": name, "addresses": {}})
+        mine = tuple(entry["addresses"].get(node_id) or present.get(name, ()))
+        other = next((tuple(listed) for node, listed in entry["addresses"].items() if node != node_id), ())
+        table.append(Row(name, mine, other, entry.get("apart", False), name in entries))
+    return table
+
+
+def leased_ports(ports: Iterable[PortJson]) -> list[str]:
+    """Return the ports whose addresses come from DHCP or a router: there is nothing to enter."""
+    return [port["name"] for port in ports if port.get("leased") and not static(port)]
+
+
+def crowded_ports(ports: Iterable[PortJson]) -> list[str]:
+    """Return the ports with more addresses than the settings can hold. The cluster does not manage them."""
+    return [port["name"] for port in ports if static(port) and not _manageable_addresses(port)]
+
+
+def entries(
+    settings: SettingsJson, node_id: str, peer_id: str, entered: Iterable[Row], ports: Iterable[PortJson]
+) -> list[InterfaceJson]:
+    """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
+
+    An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
+    each gateway's own network settings keep managing the port.
+    """
+    present = {port["name"]: _manageable_addresses(port) for port in ports}
+    before = {item["port"]: item for item in settings.get("interfaces", [])}
+    by_port = dict(before)
+    for row in entered:
+        by_port.pop(row.port, None)
+        if row.mine == present.get(row.port, ()) and not row.other and row.port not in before:
+            continue
+        both = {node: list(listed) for node, listed in ((node_id, row.mine), (peer_id, row.other)) if listed}
+        if both:
+            by_port[row.port] = {"port": row.port, "addresses": dict(sorted(both.items())), "apart": row.apart}
+    return [by_port[port] for port in sorted(by_port)]
+
+
+def with_addresses(
+    settings: SettingsJson, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
+) -> SettingsJson:
+    """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
+
+    :param by_node: addresses by node id; other nodes keep theirs.
+    :param apart: None keeps the current value.
+    """
+    before = settings.get("interfaces", [])
+    empty: InterfaceJson = {"port": port, "addresses": {}}
+    entry = next((item for item in before if item["port"] == port), empty)
+    both = {node: list(listed) for node, listed in {**entry["addresses"], **by_node}.items() if listed}
+    rest = [item for item in before if item["port"] != port]
+    if both:
+        is_apart = entry.get("apart", False) if apart is None else apart
+        rest.append({"port": port, "addresses": dict(sorted(both.items())), "apart": is_apart})
+    return {**settings, "interfaces": sorted(rest, key=lambda item: item["port"])}
+
+
+def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> FetchedAddresses:
+    """Match the other gateway's ports with those of the section, by identical names only.
+
+    :param names: of the section's rows.
+    :param ports: the peer's ports.
+    """
+    by_name: dict[str, list[PortJson]] = {}
+    for port in ports:
+        by_name.setdefault(port["name"], []).append(port)
+    links = cables(settings, peer_id)
+    matched: dict[str, tuple[str, ...]] = {}
+    unmatched = []
+    for name in names:
+        why = _describe_mismatch(name, by_name.get(name, []), links)
+        if why:
+            unmatched.append(why)
+        else:
+            matched[name] = _manageable_addresses(by_name[name][0])
+    only_on_peer = [
+        name
+        for name, same in by_name.items()
+        if name not in names and name not in links and any(static(port) for port in same)
+    ]
+    unmatched += [_describe_peer_only(name) for name in only_on_peer[: MAX_REPORTED + 1]]
+    messages = [*unmatched[:MAX_REPORTED]]
+    if (more := len(names) - len(matched) + len(only_on_peer) - len(messages)) > 0:
+        messages.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
+    return FetchedAddresses(matched, tuple(messages))
+
+
+def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence[str]) -> str:
+    if not namesakes:
+        return _("%(port)s is only on this gateway.", port=name)
+    if len(namesakes) > 1:
+        return _("%(port)s is ambiguous: the other gateway lists it several times.", port=name)
+    if name in links:
+        return _("%(port)s is a sync or backup link on the other gateway.", port=name)
+    if _manageable_addresses(namesakes[0]):
+        return ""
+    if static(namesakes[0]):
+        return _(
+            "%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
+            port=name,
+            n=interfaces.MAX_ADDRESSES,
+        )
+    if namesakes[0].get("leased"):
+        return _("%(port)s has its address from DHCP or a router on the other gateway: nothing to enter.", port=name)
+    return _("%(port)s has no address on the other gateway.", port=name)
+
+
+def _describe_peer_only(name: str) -> str:
+    if PORT_NAME.fullmatch(name):
+        return _("%(port)s is only on the other gateway, or has no address here.", port=name)
+    safe_name = printable_only(name[:MAX_NAME_LENGTH], "\N{REPLACEMENT CHARACTER}")
+    return _(
+        "“%(name)s” on the other gateway is not a valid interface name.",
+        name=safe_name + ("…" if len(name) > MAX_NAME_LENGTH else ""),
+    )
+
+
+def read_back(
+    settings: SettingsJson, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
+) -> list[ReadBack]:
+    """Compare the configured addresses with those in both kernels.
+
+    :param peer_ports: the other gateway's; None: it has not answered.
+    """
+    results = []
+    for entry in settings.get("interfaces", []):
+        for node in settings["nodes"]:
+            wanted = tuple(entry["addresses"].get(node["node_id"], ()))
+            if wanted:
+                node_ports = ports if node["node_id"] == node_id else peer_ports
+                results.append(_compare_addresses(entry["port"], node["name"], wanted, node_ports))
+    return results
+
+
+def _compare_addresses(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None) -> ReadBack:
+    if ports is None:
+        return ReadBack(port, gateway, wanted, None, False, _("did not answer"))
+    match = next((candidate for candidate in ports if candidate["name"] == port), None)
+    if match is None:
+        return ReadBack(port, gateway, wanted, None, False, _("has no such interface"))
+    present = static(match)
+    missing = [address for address in wanted if address not in present]
+    extra = [address for address in present if address not in wanted]
+    parts = [_("has %(addresses)s", addresses=", ".join(present) or _("no address"))]
+    if missing:
+        parts.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
+    if extra:
+        parts.append(_("%(addresses)s is not in these settings", addresses=", ".join(extra)))
+    return ReadBack(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
+
+
+def ask_peer_ports(send: Send) -> tuple[list[PortJson] | None, ClusterError | None]:
+    """Return the peer's ports, or the error if it does not answer."""
+    try:
+        return send(ListPeerPorts())["ports"], None
+    except ClusterError as error:
+        return None, error

@@ -1,0 +1,236 @@
+"""Validation of notification targets, called by :mod:`flask_hsmx_cluster.settings.rules`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from ipaddress import IPv4Address
+
+from ...core.i18n.sentence import Sentence
+from ...core.settings import notify as config
+from ...core.settings.model import Settings
+from ...core.settings.notify import KEY, Target
+from ...errors import Finding
+
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
+#: An address between the angle brackets of a mail header. It has no character that could end the header.
+MAILBOX = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]{1,64}@[A-Za-z0-9.-]{1,253}")
+#: A dot too many, or a dash at the edge of a part of the domain. Stored addresses may have one.
+_TYPO = re.compile(r"^\.|\.\.|\.@|@[.-]|@.*(\.-|-\.|[.-]$)")
+FINGERPRINT = re.compile(r"[0-9a-f]{64}")
+_EXAMPLES = {
+    "mail": Sentence("For example mail.example.com or mail.example.com:587."),
+    "syslog": Sentence("For example udp://192.0.2.7:514, tcp://192.0.2.7:601 or unix:/dev/log."),
+}
+
+
+def check(settings: Settings) -> list[Finding]:
+    """Check the targets. Their passwords may be masked."""
+    return [
+        finding
+        for at, target in enumerate(settings.notify)
+        for finding in (*_check_target(f"{KEY}.{at}", target), *_check_name(at, settings))
+    ]
+
+
+def check_new(settings: Settings, present: Settings) -> list[Finding]:
+    """Refuse typing errors that older versions accepted. Addresses that are in force already stay valid."""
+    stored = {text for target in present.notify for text in (target.address, target.sender, *target.recipients)}
+    findings = []
+    for at, target in enumerate(settings.notify):
+        if target.address not in stored and _is_mistyped(_host(target)):
+            findings.append(_server_finding(target, f"{KEY}.{at}.address"))
+        if target.kind == "mail":
+            mailboxes = {target.sender: "sender"} | dict.fromkeys(target.recipients, "recipients")
+            findings += [
+                _mailbox_finding(address, key, f"{KEY}.{at}")
+                for address, key in mailboxes.items()
+                if address not in stored and MAILBOX.fullmatch(address) and _TYPO.search(address)
+            ]
+    return findings
+
+
+def check_peer(settings: Settings, name: str, protocol: int) -> list[Finding]:
+    """Refuse URLs that would keep a peer with an older protocol out of the cluster."""
+    return [
+        Finding(
+            "protocol_incompatible",
+            Sentence(
+                "%(name)s has an older version that cannot read the URL of %(target)s, because it has a # or more "
+                "than %(n)s characters.",
+                name=name,
+                target=target.name,
+                n=config.MAX_TEXT_LENGTH,
+            ),
+            Sentence("Update %(name)s first.", name=name),
+            f"{KEY}.{at}.address",
+        )
+        for at, target in enumerate(settings.notify)
+        if target.protocol == config.URL_PROTOCOL and protocol < config.URL_PROTOCOL
+    ]
+
+
+def check_sizes(row: Mapping[str, object], where: str) -> Iterator[Finding]:
+    """Check a typed target against the limits, before it is read as a :class:`Target`."""
+    for key, value in row.items():
+        limit = config.MAX_URL_LENGTH if key == "address" else config.MAX_TEXT_LENGTH
+        texts = value if isinstance(value, list) else [value]
+        if any(isinstance(text, str) and len(text) > limit for text in texts):
+            text = Sentence("The value of %(field)s is longer than %(n)s characters.", field=key, n=limit)
+            yield Finding("malformed", text, Sentence("Correct it."), f"{where}{key}")
+        elif len(texts) > config.MAX_RECIPIENTS:
+            yield Finding(
+                "recipients",
+                Sentence("A target can have at most %(n)s recipients.", n=config.MAX_RECIPIENTS),
+                Sentence("Add a second target, or use a mailing list."),
+                f"{where}{key}",
+            )
+
+
+def check_passwords(settings: Settings) -> list[Finding]:
+    """Check for missing passwords. Only the agent can: it knows the stored ones."""
+    return [
+        Finding(
+            "password",
+            Sentence("The password for %(name)s is missing.", name=target.name),
+            Sentence("Enter it. It is required again after a change of server, user name, encryption or fingerprint."),
+            f"{KEY}.{at}.password",
+        )
+        for at, target in enumerate(settings.notify)
+        if target.kind == "mail" and target.user and not target.password
+    ]
+
+
+def _check_name(at: int, settings: Settings) -> Iterator[Finding]:
+    target = settings.notify[at]
+    where = f"{KEY}.{at}.name"
+    if not NAME.fullmatch(target.name):
+        yield Finding(
+            "name",
+            Sentence("%(name)s is not a valid name for a notification target.", name=f"{target.name!r:.40}"),
+            Sentence("Use 1 to 32 letters, digits, dots, dashes and underscores."),
+            where,
+        )
+    elif any(other.name == target.name for other in settings.notify[:at]):
+        yield Finding(
+            "duplicate",
+            Sentence("There are two notification targets named %(name)s.", name=target.name),
+            Sentence("Choose another name."),
+            where,
+        )
+
+
+def _check_target(where: str, target: Target) -> Iterator[Finding]:
+    if target.kind not in config.KINDS:
+        yield Finding(
+            "kind",
+            Sentence("%(kind)s is not a kind of notification target.", kind=f"{target.kind!r:.40}"),
+            Sentence("Use mail, webhook or syslog."),
+            f"{where}.kind",
+        )
+        return
+    if target.security not in config.SECURITY:
+        yield Finding(
+            "security",
+            Sentence("%(security)s is not a valid encryption setting.", security=f"{target.security!r:.40}"),
+            Sentence("Use starttls, tls or none."),
+            f"{where}.security",
+        )
+        return
+    if not _host(target):
+        yield _server_finding(target, f"{where}.address")
+    if target.fingerprint and not FINGERPRINT.fullmatch(target.fingerprint):
+        yield Finding(
+            "fingerprint",
+            Sentence("The fingerprint is invalid."),
+            Sentence(
+                "Enter the 64 hexadecimal digits of a SHA-256 fingerprint. Testing the target shows "
+                "the server's fingerprint."
+            ),
+            f"{where}.fingerprint",
+        )
+    if target.least not in config.SEVERITIES:
+        yield Finding(
+            "least",
+            Sentence("%(least)s is not a valid severity.", least=f"{target.least!r:.40}"),
+            Sentence("Use info, warning or critical."),
+            f"{where}.least",
+        )
+    for key, (low, _usual, high) in (("repeat_min", config.REPEAT_MIN), ("remind_h", config.REMIND_H)):
+        if not low <= getattr(target, key) <= high:
+            yield Finding(
+                key,
+                Sentence("The value must be a whole number from %(low)s to %(high)s.", low=low, high=high),
+                Sentence("Correct it."),
+                f"{where}.{key}",
+            )
+    if target.kind == "mail":
+        yield from _check_mail(where, target)
+
+
+def _check_mail(where: str, target: Target) -> Iterator[Finding]:
+    if not MAILBOX.fullmatch(target.sender):
+        yield _mailbox_finding(target.sender, "sender", where)
+    if not target.recipients:
+        yield Finding(
+            "recipients",
+            Sentence("%(name)s has no recipients.", name=target.name),
+            Sentence("Enter an e-mail address."),
+            f"{where}.recipients",
+        )
+    for recipient in target.recipients:
+        if not MAILBOX.fullmatch(recipient):
+            yield _mailbox_finding(recipient, "recipients", where)
+    if target.user and target.security == "none":
+        yield Finding(
+            "security",
+            Sentence("The password would be sent unencrypted."),
+            Sentence("Choose STARTTLS or TLS, or leave the user name empty."),
+            f"{where}.security",
+        )
+
+
+def _server_finding(target: Target, field: str) -> Finding:
+    if target.kind == "webhook":  # not quoted: it may hold a token, and findings get into events and logs
+        remedy = Sentence(
+            "Paste the whole URL, without spaces or a user name. After a #, only a format may follow: %(formats)s.",
+            formats=", ".join(config.FORMATS),
+        )
+        return Finding("address", Sentence("The URL of %(name)s is not valid.", name=target.name), remedy, field)
+    text = Sentence(
+        "%(address)s is not a valid server address for %(name)s.", address=f"{target.address!r:.80}", name=target.name
+    )
+    return Finding("address", text, _EXAMPLES[target.kind], field)
+
+
+def _mailbox_finding(address: str, key: str, where: str) -> Finding:
+    text = Sentence("%(sender)s is not a valid e-mail address.", sender=f"{address!r:.80}")
+    if key == "sender":
+        return Finding("sender", text, Sentence("For example gateway@example.com."), f"{where}.sender")
+    remedy = Sentence("For example night@example.com. Separate several addresses with commas.")
+    return Finding("recipients", text, remedy, f"{where}.recipients")
+
+
+def _is_mistyped(host: str) -> bool:
+    """The resolver reads 192.0.2 as 192.0.0.2 and 010 as 8, and nobody would notice that with UDP."""
+    if not re.fullmatch("[0-9.]+", host):
+        return host.startswith(".") or ".." in host
+    with suppress(ValueError):
+        IPv4Address(host)
+        return False
+    return True
+
+
+def _host(target: Target) -> str:
+    """Return the server's name or address; empty if the target's address is invalid."""
+    with suppress(ValueError, KeyError):
+        match target.kind:
+            case "mail":
+                return config.mail_server(target)[0]
+            case "webhook":
+                return config.webhook(target).hostname or ""
+            case "syslog":
+                transport, host, _port = config.syslog_server(target)
+                return "localhost" if transport == "unix" else host
+    return ""

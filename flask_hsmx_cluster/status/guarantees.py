@@ -1,0 +1,273 @@
+"""Texts about the cluster's guarantees: the worst case of each fault, and the limits."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from ..arbiter import api as arbiter_api
+from ..core.decision.bounds import Bound, Fault, Site, addresses_gone_after_s, bound
+from ..core.decision.health import DATABASE_GRACE_S
+from ..core.decision.model import NEVER, ArbiterUse
+from ..core.health.status import Status
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import number
+from ..core.settings.json_form import SettingsJson
+from ..core.settings.model import Advanced, from_dict, timing_of
+from ..replication import api as replication_api
+from ..services import api as services_api
+from .api import GuaranteeJson, GuaranteesJson
+
+
+@dataclass(frozen=True)
+class Guarantee:
+    """The worst case of one fault.
+
+    :param fault: its key.
+    :param none, two: the longest outage, and the longest time with two gateways on one address.
+    :param why: what happens meanwhile.
+    """
+
+    fault: str
+    title: str
+    none: str
+    two: str
+    why: str
+    bound: Bound
+
+    @property
+    def endless(self) -> bool:
+        return self.bound.two_s == NEVER
+
+    def as_dict(self) -> GuaranteeJson:
+        """Return the JSON form; null means as long as the fault lasts."""
+
+        def to_ms(seconds: float) -> int | None:
+            return None if seconds == NEVER else math.ceil(round(seconds * 1000, 6))
+
+        return {
+            "fault": self.fault,
+            "title": self.title,
+            "none_ms": to_ms(self.bound.none_s),
+            "two_ms": to_ms(self.bound.two_s),
+            "why": self.why,
+        }
+
+
+def site_of(status: Status | None, settings: SettingsJson | None) -> Site:
+    """Return the parameters of the bounds: this cluster's, or the defaults."""
+    advanced = from_dict(settings).advanced if settings else Advanced()
+    if status is None:
+        return Site(timing_of(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
+    arbiter_use = ArbiterUse.NONE
+    if (arbiter := arbiter_api.STATUS.of(status)) is not None:
+        arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
+    return Site(
+        timing_of(advanced),
+        data=replication_api.STATUS.of(status) is not None,
+        services=services_api.STATUS.of(status) is not None,
+        arbiter=arbiter_use,
+    )
+
+
+def list_guarantees(site: Site) -> list[Guarantee]:
+    """Return all guarantees: frequent faults first, unbounded ones last."""
+    guarantees = []
+    for fault, (title, why) in _describe_faults(site).items():
+        cost = bound(fault, site)
+        guarantees.append(Guarantee(fault.value, title, format_bound(cost.none_s), format_bound(cost.two_s), why, cost))
+    return guarantees
+
+
+def format_bound(seconds: float) -> str:
+    """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``until the fault ends``."""
+    if seconds == NEVER:
+        return _("until the fault ends")
+    if seconds == 0:
+        return _("never")
+    steps = math.ceil(round(seconds * (100 if seconds < 1 else 10), 6))
+    return f"{number(steps / 100, 2) if seconds < 1 else number(steps / 10, 1)} s"
+
+
+def list_conditions(site: Site) -> list[str]:
+    """Return the assumptions behind the bounds."""
+    return [
+        _("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
+        _("Only one fault occurs at a time. Each randomly lost frame adds a few milliseconds."),
+        _("The machines are not overloaded. A gateway that gets no processor time reacts later."),
+        _(
+            "Failovers for health reasons are at least 60 s apart, and this interval doubles each time. A manual "
+            "failover resets it."
+        ),
+        *((_("The arbiter answers both gateways."),) if site.arbiter else ()),
+    ]
+
+
+def list_limits(site: Site) -> list[str]:
+    """Return the limit of any two-node cluster, and how this one behaves in a full partition."""
+    without_arbiter = _(
+        "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
+        "cable or the guests' network. When contact is restored, the gateway that served guests stays active and "
+        "an alarm is raised. The other gateway's writes go to quarantine for you to review."
+    )
+    optional_arbiter = _(
+        "This cluster has an arbiter. A gateway that loses contact asks the arbiter, which lets only one gateway "
+        "serve. If the arbiter does not answer, both serve (split-brain)."
+    )
+    required_arbiter = _(
+        "This cluster requires an arbiter. A gateway that loses contact serves only with the arbiter's "
+        "permission. Split-brain cannot occur, but if the arbiter does not answer, neither gateway serves."
+    )
+    return [
+        _(
+            "If every connection between the gateways fails, including the guests' network, and both still reach "
+            "guests, neither can tell whether the other is dead. This is true of every two-node cluster: only a "
+            "third party can decide which gateway may serve."
+        ),
+        {ArbiterUse.NONE: without_arbiter, ArbiterUse.ASKED: optional_arbiter, ArbiterUse.REQUIRED: required_arbiter}[
+            site.arbiter
+        ],
+    ]
+
+
+def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
+    served_s = number(addresses_gone_after_s(site.timing), 1)
+    one_serves = _("The arbiter lets only one gateway serve.")
+    return {
+        Fault.REQUEST: (
+            _("You fail over, start maintenance, or reboot the active gateway cleanly"),
+            _("The active gateway releases the virtual IPs, then the passive gateway takes them."),
+        ),
+        Fault.RESTART: (
+            _("The active gateway's agent is restarted, for example for an upgrade"),
+            _("The virtual IPs stay in place, and the passive gateway waits for the new agent."),
+        ),
+        Fault.POWER_OFF: (
+            _("The active gateway loses power"),
+            _("The passive gateway misses its heartbeats, probes every link at once, and takes over."),
+        ),
+        Fault.POWER_OFF_DIRECT: (
+            _("Power loss, with a direct cable between the gateways"),
+            _("The cable loses its carrier, so the passive gateway probes immediately."),
+        ),
+        Fault.POWER_BLINK: (
+            _("Power loss, and the gateway is back before the failure was detected"),
+            _(
+                "The restarted gateway has no virtual IPs and is in its start-up delay. The passive "
+                "gateway probes the virtual IPs and takes over."
+            ),
+        ),
+        Fault.POWER_OFF_AFTER_STALL: (
+            _("Power loss within an hour after the machine stalled briefly"),
+            _("A paused virtual machine looks like a dead one, so the passive gateway waits longer."),
+        ),
+        Fault.RETURN: (
+            _("The failed gateway comes back"),
+            _(
+                "It stays passive. Only a preferred gateway becomes active again, once it has been healthy "
+                "for long enough."
+            ),
+        ),
+        Fault.LAN_CABLE: (
+            _("The active gateway's cable to the guests is unplugged"),
+            _("The cluster fails over to the healthier gateway."),
+        ),
+        Fault.DEAD_LAN: (
+            _("That cable is connected, but nothing gets out (wrong VLAN, broken switch)"),
+            _("The passive gateway probes the virtual IP continuously and reports that it does not answer."),
+        ),
+        Fault.DEAF_LAN: (
+            _("That cable is connected and can send, but receives nothing"),
+            _("Heartbeats still arrive on that interface, so more probes must fail before the failover."),
+        ),
+        Fault.AGENT_DEAD: (
+            _("The active gateway's agent crashes or hangs, but the machine keeps running"),
+            _(
+                "Guests are still served for up to %(time)s s. Then the kernel removes the virtual IPs, "
+                "and the passive gateway takes over.",
+                time=served_s,
+            ),
+        ),
+        Fault.AGENT_THAWED: (
+            _("The agent hangs and resumes just as its lease expires"),
+            _(
+                "It releases the virtual IPs and waits for heartbeats. The passive gateway sees that it "
+                "is back and waits for it."
+            ),
+        ),
+        Fault.PAUSE: (
+            _("The active gateway's whole machine is paused and resumes later"),
+            _("The passive gateway has taken over by then. After the next heartbeat, one of the two becomes passive."),
+        ),
+        Fault.DATABASE: (
+            _("PostgreSQL fails on the active gateway"),
+            _(
+                "Guests are still served. The failure is detected within 1 s (3 s if PostgreSQL hangs), and "
+                "writes fail or wait in the meantime. The cluster fails over after %(away)s s, so a restart "
+                "of PostgreSQL causes no failover.",
+                away=f"{DATABASE_GRACE_S:g}",
+            ),
+        ),
+        Fault.CABLES: (
+            _("The sync link and the backup link fail, in one or both directions"),
+            _("Heartbeats still arrive over the guests' network. There is no failover."),
+        ),
+        Fault.PASSIVE: (
+            _("Any of these faults occurs on the passive gateway"),
+            _(
+                "There is no failover, except that a dead switch port may cause one failover and one back. A "
+                "write waits at most 0.6 s for the passive gateway."
+            ),
+        ),
+        Fault.BOOT_TOGETHER: (
+            _("Both gateways start at the same time"),
+            _("Counted from the start of the later agent. Both wait for their start-up delay, then one takes over."),
+        ),
+        Fault.BOOT_ALONE: (
+            _("One gateway starts while the other gateway is down"),
+            _(
+                "Counted from the start of its agent. If its data may be outdated, the extra wait from "
+                "the advanced settings is added."
+            ),
+        ),
+        Fault.TAKE_OVER: (
+            _("You force a takeover, but the other gateway is still active"),
+            _("The passive gateway takes the virtual IPs immediately. The arbiter then lets only one gateway serve.")
+            if site.arbiter
+            else _(
+                "The passive gateway takes the virtual IPs immediately. Both gateways have them until "
+                "contact is restored."
+            ),
+        ),
+        Fault.SILENCED: (
+            _("All heartbeats are filtered, but guests reach both gateways"),
+            one_serves
+            if site.arbiter
+            else _(
+                "ARP replies can be forged, so they delay a takeover by two leases only. Then both "
+                "gateways serve (split-brain)."
+            ),
+        ),
+        Fault.ISOLATION: (
+            _("Every connection between the gateways fails, and both reach guests"),
+            one_serves
+            if site.arbiter
+            else _("Neither gateway can tell whether the other is dead, so both serve (split-brain)."),
+        ),
+        Fault.HEALED: (
+            _("Contact is restored after a split-brain"),
+            _("The gateway that served guests stays active, and the other gateway becomes passive."),
+        ),
+    }
+
+
+def guarantees_to_json(site: Site, formed: bool) -> GuaranteesJson:
+    """Return guarantees, assumptions and limits in JSON form."""
+    return {
+        "formed": formed,
+        "heartbeat_ms": round(site.timing.interval_s * 1000),
+        "lease_s": site.timing.lease_s,
+        "promises": [guarantee.as_dict() for guarantee in list_guarantees(site)],
+        "conditions": list_conditions(site),
+        "limits": list_limits(site),
+    }

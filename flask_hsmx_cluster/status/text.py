@@ -1,0 +1,286 @@
+"""Texts about the status and about the actions on the role, for the pages and the command line.
+
+The functions only format the agent's answers; they decide nothing.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterator
+
+from ..core.health.alarms import root_causes
+from ..core.health.status import ProofStatus, Status
+from ..core.health.text import (
+    Kind,
+    active_gateway,
+    list_virtual_ips,
+    peer_name,
+)
+from ..core.health.topics import TOPICS
+from ..core.i18n.formats import (
+    escape_controls,
+    format_duration,
+    join_with_and,
+    strip_prefix_length,
+)
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import format_time
+from ..core.i18n.translate import gettext as _
+from ..files import api as files_api
+from ..pppoe import api as pppoe_api
+from ..replication import api as replication_api
+from ..services import api as services_api
+
+#: The notice about unreplicated data, by whether the database and files are shared.
+NOTICES = {
+    (False, False): Sentence("Only the addresses are shared. Guests, vouchers and files are not replicated."),
+    (True, False): Sentence("The database is shared. Files are not replicated."),
+    (False, True): Sentence("Files are shared. The database, with guests and vouchers, is not replicated."),
+    (True, True): "",
+}
+
+
+def describe_unreplicated(status: Status) -> str:
+    """Return the notice about unreplicated data; empty if everything is replicated."""
+    text = NOTICES[replication_api.STATUS.of(status) is not None, files_api.STATUS.of(status) is not None]
+    return _(text) if text else ""
+
+
+def describe_headline(status: Status) -> str:
+    """Return which gateway serves. Both gateways say the same while they reach each other."""
+    node = status["node"]
+    peer = status["peer"]
+    if status["cluster"] is None:
+        return _("This gateway is not in a cluster")
+    if node["role"] == "standalone":
+        return _("The cluster settings are not in force on this gateway")
+    if peer is not None and node["role"] == peer["role"] == "active":
+        return _("Both gateways are active (split-brain)")
+    if serving := active_gateway(status):
+        return _("%(name)s is active", name=serving["name"])
+    if peer is None or peer["role"] != "unknown":
+        return _("No gateway is active")
+    if any(vip["reading"] == "answered" for vip in status["virtual_ips"]):
+        return _("%(name)s is unreachable, but the virtual IP still answers", name=peer["name"])
+    return _("%(name)s is unreachable, and this gateway is passive", name=peer["name"])
+
+
+def rate_condition(status: Status) -> Kind:
+    """Return the colour of the headline's lamp. It is green only if one gateway serves and nothing needs attention."""
+    severities = {alarm["severity"] for alarm in root_causes(status["alarms"])}
+    is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
+    if not active_gateway(status) or is_split or "critical" in severities:
+        return "bad"
+    return "warn" if severities or not status["readiness"]["ready"] else "ok"
+
+
+def describe_active_since(status: Status, show_time: Callable[[float], str] = format_time) -> str:
+    """Return since when and why the active gateway serves; empty if that is not known."""
+    serving = active_gateway(status)
+    if serving is None or serving["since_s"] is None:
+        return ""
+    when = show_time(time.time() - serving["since_s"])
+    age = format_duration(serving["since_s"])
+    if not serving["why"]:
+        return _("Since %(when)s (%(age)s).", when=when, age=age)
+    return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=escape_controls(_(serving["why"])))
+
+
+def list_details(status: Status) -> list[str]:
+    """Return the sentences below the headline: where the active gateway answers, and the state of the other one."""
+    if status["cluster"] is None:
+        return []
+    is_usual = status["node"]["phase"] in ("leading", "following")
+    is_alarmed = any(alarm["key"] == "hold" for alarm in root_causes(status["alarms"]))  # its text is the phase
+    phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
+    return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
+
+
+def _describe_answering_addresses(status: Status) -> str:
+    if not (serving := active_gateway(status)):
+        return ""
+    answering = join_with_and(
+        [strip_prefix_length(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"]
+    )
+    if not answering:
+        return _("%(name)s answers on no virtual IP.", name=serving["name"])
+    return _("%(name)s answers on %(addresses)s.", name=serving["name"], addresses=answering)
+
+
+def _describe_other_gateway(status: Status) -> str:
+    node = status["node"]
+    peer = status["peer"]
+    if peer is None:
+        return "" if node["role"] == "standalone" else _("The other gateway has not joined yet.")
+    if node["role"] == peer["role"] == "active":
+        return _("%(name)s reports that it is active too.", name=peer["name"])
+    if peer["role"] == "unknown":
+        return _("%(name)s is unreachable.", name=peer["name"]) if node["role"] == "active" else ""
+    passive_name = node["name"] if peer["role"] == "active" else peer["name"]
+    in_maintenance = node["maintenance_left_s"] if peer["role"] == "active" else peer["maintenance"]
+    if in_maintenance:
+        return _("%(name)s is in maintenance.", name=passive_name)
+    return _("%(name)s is passive.", name=passive_name)
+
+
+def list_faults(status: Status) -> list[str]:
+    """Return the health faults of both gateways that neither an alarm nor the answer about a failover names."""
+    proofs = status["readiness"].get("proofs", ())
+    proof_names_passive = any(proof["key"] == "health" and proof["state"] == "failed" for proof in proofs)
+    return [
+        _("%(name)s: %(fault)s", name=gateway["name"], fault=_(fault["text"]))
+        for gateway in (None if _has_critical_alarm(status) else status["node"], status["peer"])
+        if gateway is not None
+        for fault in gateway["health"]
+        if gateway["role"] == "active" or not proof_names_passive
+    ]
+
+
+def describe_readiness(status: Status) -> tuple[Kind, str]:
+    """Return the answer to "Would a failover work now?", and its colour."""
+    if status["readiness"]["ready"]:
+        return "ok", _("Yes.")
+    states = {proof["state"] for proof in status["readiness"].get("proofs", ())}
+    return ("warn", _("Unknown.")) if "unknown" in states and "failed" not in states else ("bad", _("No."))
+
+
+def list_obstacles(status: Status) -> list[str]:
+    """Return why a failover would not work. Beside a critical or folded alarm, further reasons mostly repeat it."""
+    reasons = [_(reason) for reason in status["readiness"]["reasons"]]
+    is_explained = _has_critical_alarm(status) or any(alarm.get("cause") for alarm in status["alarms"])
+    return reasons[:1] if is_explained else reasons
+
+
+def _has_critical_alarm(status: Status) -> bool:
+    return any(alarm["severity"] == "critical" for alarm in root_causes(status["alarms"]))
+
+
+def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
+    """Return a proof's line as the text before its subject, the subject, and the rest. The subject appears once."""
+    subject = _(proof["subject"])
+    text = _(proof["text"])
+    if match := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
+        return text[: match.start()], match[0], text[match.end() :]
+    return "", subject, f" – {text}"
+
+
+def describe_probe(name: str) -> str:
+    """Return the label for a virtual IP's probe result."""
+    return {
+        "held": _("held by this gateway"),
+        "answered": _("the other gateway answers"),
+        "silent": _("does not answer"),
+        "blind": _("unknown"),
+        "no_carrier": _("no carrier"),
+        "conflict": _("another device answers"),
+        "refused": _("refused by this gateway's kernel"),
+    }.get(name, name)
+
+
+def plan_failover(status: Status) -> list[str]:
+    """Return what a failover will do, step by step, before it is done."""
+    peer = status["peer"]
+    addresses = list_virtual_ips(status)
+    if peer is None:
+        return [_("Nothing happens: no other gateway has joined this cluster.")]
+    is_active = status["node"]["role"] == "active"
+    giver = status["node"]["name"] if is_active else peer["name"]
+    taker = peer["name"] if is_active else status["node"]["name"]
+    return [
+        _("%(giver)s releases %(addresses)s and becomes passive.", giver=giver, addresses=addresses),
+        _("%(taker)s takes over %(addresses)s and becomes active.", taker=taker, addresses=addresses),
+        *_list_pauses(status),
+        _("The cluster does not fail back automatically."),
+    ]
+
+
+def _list_pauses(status: Status) -> Iterator[str]:
+    """Yield what guests notice of a failover. Only a rehearsal can tell how long it takes at this site."""
+    services = services_api.STATUS.of(status)
+    yield _("Guests notice a short pause while the addresses move.")
+    if replication_api.STATUS.of(status) is not None:
+        yield _("Logins and sales pause until the other database accepts writes.")
+    if services and (services.get("services") or services.get("hooks")):
+        yield _("Services and hooks follow the role. Guests may wait some seconds for them.")
+    if pppoe_api.STATUS.of(status):
+        yield _("The PPPoE connections are dialled again. Guests have no internet access meanwhile.")
+
+
+def plan_maintenance(status: Status) -> list[str]:
+    """Return what switching maintenance on will do."""
+    steps = []
+    if status["node"]["role"] == "active" and status["peer"] is not None:
+        steps.append(
+            _(
+                "%(peer)s takes over %(addresses)s first.",
+                addresses=list_virtual_ips(status),
+                peer=status["peer"]["name"],
+            )
+        )
+    return [
+        *steps,
+        _("During maintenance this gateway takes over only if the other gateway dies, and a few seconds later."),
+        _("Maintenance ends automatically after the time you choose, even after a restart."),
+    ]
+
+
+def describe_preference(status: Status) -> str:
+    """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
+    preference = status.get("preference")
+    if preference is None:
+        return ""
+    if not preference["name"]:
+        return (
+            _(
+                "This gateway is preferred. It takes over again after it has been healthy for %(time)s.",
+                time=format_duration(preference["delay_s"]),
+            )
+            if status["node"]["role"] == "passive"
+            else ""
+        )
+    if preference["left_s"] is not None:
+        return _(
+            "%(name)s is the preferred gateway: it takes over again in %(time)s.",
+            name=preference["name"],
+            time=format_duration(preference["left_s"]),
+        )
+    if preference["why"]:
+        return _(
+            "%(name)s is the preferred gateway, but does not take over again for now: %(why)s.",
+            name=preference["name"],
+            why=_(preference["why"]),
+        )
+    return ""
+
+
+def may_take_over(status: Status) -> bool:
+    """Return whether this gateway waits for a silent peer, so that an operator may force a takeover."""
+    return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
+
+
+def plan_takeover(status: Status) -> list[str]:
+    """Return the steps and risks of a forced takeover."""
+    peer = peer_name(status)
+    addresses = list_virtual_ips(status)
+    answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
+    return [
+        _("%(peer)s is unreachable, but the virtual IP still answers. It probably still serves guests.", peer=peer)
+        if answers
+        else _("%(peer)s is unreachable. This gateway cannot tell whether it still serves guests.", peer=peer),
+        _("This gateway takes over %(addresses)s now, without waiting for %(peer)s.", addresses=addresses, peer=peer),
+        _(
+            "If %(peer)s is alive, both answer on the same address (split-brain). Connections break, and guests reach "
+            "either gateway at random.",
+            peer=peer,
+        ),
+        _("Both gateways then accept writes. When they reach each other again, the writes of one go to quarantine."),
+        _("To be safe, first switch %(peer)s off or pull its cable to the guests.", peer=peer),
+    ]
+
+
+def describe_step(name: str, status: Status) -> str:
+    """Return the label of a next step, or of an alarm's topic."""
+    if name == "replace":
+        return _("Replace %(name)s …", name=peer_name(status))
+    return _(TOPICS[name].label)

@@ -1,1 +1,0 @@
-"""Texts shared by the pages and the command line."""

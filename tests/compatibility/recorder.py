@@ -1,0 +1,116 @@
+"""Records the requests of a released version, with the peer's replies, while that version's own tests run::
+
+    python -m tests.compatibility.recorder VERSION tests/lab/test_cluster.py ...
+
+One message of each shape is added to ``messages-VERSION.jsonl``. The recorder is appended to a copy of the release.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from sample_app.lab.privileges import REPOSITORY
+
+from .installation import PACKAGE, releases, write_entry_points
+
+#: Longer messages are left out, bytes.
+MAX_MESSAGE_SIZE = 12_000
+#: For each release: the module and class that serve or send the requests of each channel.
+ENDPOINTS = {
+    "0.1.0": {
+        "control": ("agent/control_server.py", "ControlServer"),
+        "peer": ("agent/peer/exchange.py", "Exchange"),
+        "worker": ("agent/child.py", "Child"),
+    },
+    "0.2.0": {
+        "control": ("agent/control_server.py", "ControlServer"),
+        "peer": ("peer/rpc.py", "PeerRPC"),
+        "worker": ("agent/workers.py", "WorkerProcess"),
+    },
+}
+WRITER = """
+import json as _json, os as _os
+
+def _record(channel, verb, arguments, reply):
+    line = _json.dumps(dict(channel=channel, verb=verb, arguments=arguments, reply=reply), default=str)
+    with open(f"{directory}/{{_os.getuid()}}-{{_os.getpid()}}", "a") as file:
+        file.write(line + "\\n")
+
+def _tap(method, describe):
+    original = getattr({owner}, method)
+    def tapped(self, *given, **named):
+        reply = original(self, *given, **named)
+        try:
+            _record(*describe(self, reply, *given, **named))
+        except (OSError, LookupError, ValueError):
+            pass
+        return reply
+    setattr({owner}, method, tapped)
+"""
+TAPS = {
+    "control": '_tap("_carry_out", lambda _, reply, verb, arguments: ("control", verb, arguments, None))',
+    "peer": """
+_tap("_carry_out", lambda _, reply, request, address: (
+    "peer", _json.loads(request.payload)["verb"], _json.loads(request.payload)["arguments"], reply["result"]))""",
+    "worker": """
+_tap("ask", lambda worker, reply, verb, timeout_s=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))
+_tap("send", lambda worker, reply, verb, at=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))""",
+}
+
+
+def shape_of(value: object, path: str = "") -> set[str]:
+    """Return the path and type of each value in JSON data. Keys that are ids or addresses count as one."""
+    if isinstance(value, dict):
+        parts = (
+            shape_of(item, f"{path}.{key if key.replace('_', '').isalpha() else '*'}") for key, item in value.items()
+        )
+        return {f"{path} object"}.union(*parts)
+    if isinstance(value, list):
+        return {f"{path} list"}.union(*(shape_of(item, f"{path}[]") for item in value))
+    return {f"{path} {type(value).__name__}"}
+
+
+def select_new_shapes(lines: list[str]) -> list[str]:
+    """Return the shortest lines that together have every field, and every set of arguments."""
+    known: set[str] = set()
+    selected = []
+    for line in sorted(set(lines), key=lambda line: (len(line), line)):
+        message = json.loads(line)
+        name = f"{message['channel']} {message['verb']}"
+        shape = shape_of(message, name) | {f"{name} {sorted(message['arguments'])}"}
+        if len(line) <= MAX_MESSAGE_SIZE and not shape <= known:
+            known |= shape
+            selected.append(line)
+    return sorted(selected)
+
+
+def record(version: str, tests: list[str]) -> None:
+    target = Path(__file__).with_name(f"messages-{version}.jsonl")
+    with tempfile.TemporaryDirectory(prefix="release-") as directory:
+        source = Path(directory)
+        source.chmod(0o755)  # the gateways' users read it
+        records = source / "records"
+        records.mkdir()
+        records.chmod(0o1777)
+        archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", releases()[version]])
+        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        write_entry_points(source, source)
+        for channel, (module, owner) in ENDPOINTS[version].items():
+            with (source / PACKAGE / module).open("a") as file:
+                file.write(WRITER.format(directory=records, owner=owner) + TAPS[channel] + "\n")
+        subprocess.run([sys.executable, "-m", "compileall", "-q", PACKAGE, "sample_app"], cwd=source, check=True)
+        environment = {**os.environ, "PYTHONPATH": directory}
+        subprocess.run([sys.executable, "-m", "pytest", "-q", "--tb=line", *tests], cwd=source, env=environment)
+        text = "".join(path.read_text() for path in (target, *records.iterdir()) if path.exists())
+        lines = re.sub(r"/tmp/[\w-]+", "/srv/lab", text.replace(sys.executable, "/usr/bin/python3")).splitlines()
+    target.write_text("".join(f"{line}\n" for line in select_new_shapes(lines)))
+
+
+if __name__ == "__main__":
+    record(sys.argv[1], sys.argv[2:])

@@ -1,0 +1,453 @@
+"""A release's compatibility surface, one fact a line: public names, and bytes that all versions must compute alike.
+
+``python -m tests.compatibility.surface`` prints it for the source tree in which it runs. A release is recorded once, from its
+own tree: see :mod:`.test_surface`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import enum
+import hashlib
+import importlib
+import inspect
+import json
+import pkgutil
+import re
+import tempfile
+from collections.abc import Iterator
+from dataclasses import replace
+from ipaddress import ip_address, ip_interface, ip_network
+from pathlib import Path
+from types import ModuleType
+from typing import Any, is_typeddict
+from unittest import mock
+
+import click
+from flask import Flask
+from jinja2 import nodes
+
+import flask_hsmx_cluster
+from flask_hsmx_cluster import HSMXCluster, models
+from flask_hsmx_cluster.cli import cluster
+from flask_hsmx_cluster.config import Config, ConfigVars
+from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.decision.model import (
+    ArbiterUse,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    PortReport,
+    Role,
+    Term,
+)
+from flask_hsmx_cluster.core.heartbeat import datagram
+from flask_hsmx_cluster.core.node import peer
+from flask_hsmx_cluster.core.settings.interfaces import NetworkInterface
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import Advanced, Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
+from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.core.settings.pppoe import Connection
+from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionState, offer
+from flask_hsmx_cluster.membership import pairing
+from flask_hsmx_cluster.notify import webhook
+from flask_hsmx_cluster.notify.message import Message, Notice
+from flask_hsmx_cluster.replication.storage import schema
+from flask_hsmx_cluster.web import read_only
+from tests.web.fake_agent import FakeAgent, data_status
+
+PACKAGE = Path(flask_hsmx_cluster.__file__).parent
+MODULES = (
+    "errors",
+    "signals",
+    "models",
+    "config",
+    "control",
+    "extension",
+    "hooks",
+    "replication.rules",
+    "firewall.rules",
+    "firewall.check",
+)
+#: Signs what the examples hold.
+KEY = Key(7, bytes(range(32)))
+OWN = "0a" * 16
+PEER = "0b" * 16
+WHEN = "2030-05-06T07:08:09+00:00"
+Lines = Iterator[tuple[str, object]]
+
+
+def surface() -> dict[str, str]:
+    """Return every fact by its name, such as ``option failover --json``."""
+    entries: dict[str, str] = {}
+    for part in (
+        _names,
+        _programs,
+        _commands,
+        _configuration,
+        _web,
+        _rest,
+        _templates,
+        _metrics,
+        _webhook,
+        _control,
+        _stored,
+        _settings,
+        _messages,
+    ):
+        for name, value in part():
+            assert name not in entries, name
+            plain = isinstance(value, str) and value.isprintable()
+            entries[name] = str(value) if plain else json.dumps(value, sort_keys=True, default=str)
+    return entries
+
+
+# -- Python ---------------------------------------------------------------------------------------------------
+
+
+def _names() -> Lines:
+    for name in flask_hsmx_cluster.__all__:
+        yield f"flask_hsmx_cluster.{name}", type(getattr(flask_hsmx_cluster, name)).__name__
+    for module in MODULES:
+        yield from _module(importlib.import_module(f"flask_hsmx_cluster.{module}"))
+
+
+def _module(module: ModuleType) -> Lines:
+    for name, value in vars(module).items():
+        own = getattr(value, "__module__", module.__name__) == module.__name__ or name in getattr(module, "__all__", ())
+        own = own or isinstance(value, str)  # a Sentence names the module of its class
+        if name.startswith("_") or inspect.ismodule(value) or not own or name in ("annotations", "TYPE_CHECKING"):
+            continue
+        where = f"{module.__name__}.{name}"
+        if inspect.isclass(value):
+            yield where, "class"
+            yield from _class(where, value)
+        elif inspect.isfunction(value):
+            yield from _function(where, value)
+        else:
+            yield where, "value"
+
+
+def _class(where: str, kind: type) -> Lines:
+    if is_typeddict(kind):
+        return  # it is a plain dictionary at run time
+    if issubclass(kind, models.Base):
+        return  # its columns are among what is stored
+    if not issubclass(kind, enum.Enum):
+        yield from _function(where, kind)
+    for name, value in vars(kind).items():
+        if name.startswith("_"):
+            continue
+        if callable(getattr(kind, name, None)) and not inspect.isclass(value):
+            yield from _function(f"{where}.{name}", getattr(kind, name))
+        else:
+            yield f"{where}.{name}", value if isinstance(value, str) else "attribute"
+
+
+def _function(where: str, function: Any) -> Lines:
+    """A new parameter is an addition, unless callers have to give it."""
+    parameters = inspect.signature(function).parameters.values()
+    needed = [param for param in parameters if param.default is param.empty and not str(param).startswith("*")]
+    yield f"{where}() needs", ", ".join(param.name for param in needed)
+    for place, param in enumerate(parameters):
+        by_name = param.kind is param.KEYWORD_ONLY
+        default = "" if param.default is param.empty else f" = {re.sub(' at 0x[0-9a-f]+', '', repr(param.default))}"
+        yield f"{where}({param.name})", f"{'by name' if by_name else place}{default}"
+
+
+def _programs() -> Lines:
+    """An agent that is still the old one starts these from disk."""
+    for module in pkgutil.walk_packages([str(PACKAGE)], "flask_hsmx_cluster."):
+        source = PACKAGE.parent / (module.name.replace(".", "/") + ".py")
+        if module.name.endswith(".__main__"):
+            yield f"python -m {module.name.removesuffix('.__main__')}", "program"
+        elif source.exists() and '__name__ == "__main__"' in source.read_text():
+            yield f"python -m {module.name}", "program"
+    for path in PACKAGE.glob("**/*.service"):
+        yield f"file {path.relative_to(PACKAGE.parent)}", "systemd unit"
+
+
+# -- the command line, and the configuration ------------------------------------------------------------------
+
+
+def _commands(group: click.Group = cluster, before: str = "flask cluster") -> Lines:
+    for name, command in group.commands.items():
+        label = f"{before} {name}"
+        yield label, "command"
+        for parameter in command.params:
+            for flag in (*parameter.opts, *parameter.secondary_opts):
+                kind = "flag" if isinstance(parameter, click.Option) and parameter.is_flag else parameter.type.name
+                many = parameter.multiple or parameter.nargs < 0
+                yield f"{label} {flag}", f"{kind}{' many' * many}{' required' * parameter.required}"
+            for choice in getattr(parameter.type, "choices", ()):
+                yield f"{label} {parameter.opts[0]}={choice}", "choice"
+        if isinstance(command, click.Group):
+            yield from _commands(command, label)
+
+
+def _configuration() -> Lines:
+    given = {ConfigVars.FIRMWARE_VERSION: "5.2.03", ConfigVars.NODE_NAME: "gateway-a"}
+    yield from _flat("configuration", dataclasses.asdict(Config.load(given)))
+
+
+def _flat(name: str, value: Any) -> Lines:
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from _flat(f"{name}.{key}", item)
+    else:
+        yield name, value
+
+
+# -- the web --------------------------------------------------------------------------------------------------
+
+
+def _app() -> Flask:
+    app = Flask("firmware")
+    app.config.update(
+        SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03", HSMX_CLUSTER_STATE_DIR=tempfile.gettempdir()
+    )
+    HSMXCluster(app, allow_unprotected=True)
+    return app
+
+
+def _web() -> Lines:
+    for rule in _app().url_map.iter_rules():
+        if rule.endpoint != "static":
+            yield f"route {rule.rule} {'/'.join(sorted((rule.methods or set()) - {'HEAD', 'OPTIONS'}))}", rule.endpoint
+    yield "SQLSTATE of a refused write", read_only.SQLSTATE
+
+
+def _rest() -> Lines:
+    document = _app().test_client().get("/network/cluster/api/openapi.json").json
+    assert document is not None
+    for name, spec in document["components"]["schemas"].items():
+        yield from _schema(f"REST {name}", spec)
+    for path, methods in document["paths"].items():
+        for method, operation in methods.items():
+            label = f"REST {method.upper()} {path}"
+            yield label, operation["x-permission"]
+            for spec in operation["parameters"]:
+                needed = " required" * spec.get("required", False)
+                yield f"{label} {spec['in']} {spec['name']}", f"{_type(spec['schema'])}{needed}"
+            if "requestBody" in operation:
+                body = operation["requestBody"]["content"]["application/json"]["schema"]
+                yield f"{label} needs", ", ".join(body["required"])
+                yield from _schema(f"{label} takes", body)
+            for kind, spec in operation["responses"]["200"]["content"].items():
+                yield from _schema(f"{label} answers {kind}", spec["schema"])
+
+
+def _schema(where: str, spec: dict[str, Any]) -> Lines:
+    yield where, _type(spec)
+    for form in (spec, *spec.get("anyOf", ())):
+        for name, inner in form.get("properties", {}).items():
+            yield from _schema(f"{where}.{name}", inner)
+        if "items" in form:
+            yield from _schema(f"{where}[]", form["items"])
+        for word in form.get("enum", ()):
+            yield f"{where}={word}", "word"
+
+
+def _type(spec: dict[str, Any]) -> str:
+    return spec.get("type") or spec.get("$ref") or " or ".join(_type(form) for form in spec.get("anyOf", ())) or "any"
+
+
+def _templates() -> Lines:
+    app = _app()
+    loader = app.blueprints["hsmx_cluster"].jinja_loader
+    assert loader is not None
+    for name in loader.list_templates():
+        yield f"template {name}", "template"
+        source, _path, _fresh = loader.get_source(app.jinja_env, name)
+        for block in app.jinja_env.parse(source).find_all(nodes.Block):
+            yield f"template {name} block {block.name}", "block"
+    for path in (PACKAGE / "web/static").iterdir():
+        yield f"static {path.name}", "file"
+    for name in set(re.findall(r"(--hsmx-[a-z-]+):", (PACKAGE / "web/static/cluster.css").read_text())):
+        yield f"CSS {name}", "variable"
+
+
+def _metrics() -> Lines:
+    agent = FakeAgent()
+    agent.form()
+    agent.data = data_status()
+    agent.alarms = [{"key": "odd", "severity": "critical", "text": "", "remedy": "", "since_s": 1.0}]
+    agent.notify = [
+        {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
+    ]
+    agent.arbiter = {"answers": True, "word": "granted", "required": False}
+    with mock.patch("flask_hsmx_cluster.control.ControlClient.call", lambda _self, _verb: agent.verb_status()):
+        answer = _app().test_client().get("/network/cluster/metrics")
+    assert answer.status_code == 200, answer.text
+    for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", answer.text, re.MULTILINE):
+        labels = sorted(set(re.findall(rf"^{name}\{{(.+)\}}", answer.text, re.MULTILINE)))
+        yield f"metric {name}", kind
+        for label in sorted(set(re.findall(r'([a-z]+)="', " ".join(labels)))):
+            yield f"metric {name} {label}", "label"
+
+
+def _webhook() -> Lines:
+    news = Notice("raised", "odd:1", "odd", "gateway-a", "warning", "It is odd.", "Look.", WHEN, 2, "1f")
+    message = Message("gateway-a", "hotel", WHEN, (news,), 1)
+    target = Target("noc", "webhook", "https://noc.example/", password="secret")
+    content = webhook.content(message)
+    yield from _flat("webhook", {**content, "news": content["news"][0]})
+    yield from _flat("webhook header", webhook.build_headers(target, b"{}", 1900000000))
+
+
+# -- what two versions tell each other ------------------------------------------------------------------------
+
+
+def _control() -> Lines:
+    """A web app may be of another version than its agent until it is restarted."""
+    for name, verb in VERBS.items():
+        yield f"verb {name}", "changes" if verb.changes else "shows"
+        for argument, spec in verb.arguments.items():
+            yield f"verb {name} {argument}", "required" if spec.required else "optional"
+
+
+def _stored() -> Lines:
+    """An older version reads what a newer one has stored, as long as the numbers are the same."""
+    yield "stored node store", models.SCHEMA_VERSION
+    for table in models.Base.metadata.tables.values():
+        for column in table.columns:
+            yield f"stored {table.name}.{column.name}", f"{column.type}{'' if column.nullable else ' NOT NULL'}"
+    yield "stored database schema", len(schema.STEPS)
+    for number, step in enumerate(schema.STEPS, 1):
+        yield f"stored database schema step {number}", hashlib.sha256(str(step).encode()).hexdigest()
+
+
+def _settings() -> Lines:
+    """If one byte changes, one version rejects the other's signature."""
+    for name, settings in examples().items():
+        revision = Revision(3, "c" * 64, "", OWN, "gateway-a", WHEN, settings).signed(KEY)
+        yield f"settings {name} protocol", settings.protocol
+        yield f"settings {name} signed", revision.to_dict()
+        yield f"settings {name} digest", revision.digest
+        revision_state = RevisionState(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
+        offered = json.dumps(offer(revision_state).to_dict(), sort_keys=True)
+        yield f"settings {name} offer", hashlib.sha256(offered.encode()).hexdigest()
+
+
+def examples() -> dict[str, Settings]:
+    """Return settings in the oldest form, and with everything that there is."""
+    nodes = (Node(OWN, "gateway-a"), Node(PEER, "gateway-b"))
+    sync = Link(
+        "sync",
+        {
+            OWN: LinkEnd("sync0", ip_interface("192.168.254.1/30")),
+            PEER: LinkEnd("sync0", ip_interface("192.168.254.2/30")),
+        },
+    )
+    plain = Settings("c1" * 16, nodes, (VirtualIP(ip_interface("10.0.0.5/24"), "lan0"),), (sync,))
+    networks = replace(
+        plain,
+        virtual_ips=(*plain.virtual_ips, VirtualIP(ip_interface("2001:db8::5/64"), "lan0", True, True)),
+        advanced=Advanced(200, 6, 3, 4, 50, None, (ip_address("10.0.0.254"), ip_address("2001:db8::1"))),
+        networks=(Network(ip_interface("10.9.0.1/24"), "lan0.9", "Café"),),
+        aliases=(Alias(ip_interface("10.0.0.77/32"), "lan0", "printer"),),
+        routes=(
+            Route(ip_network("10.99.0.0/16"), ip_address("10.9.0.7"), "lan0.9"),
+            Route(ip_network("10.98.0.0/16"), ip_address("10.9.0.7")),
+        ),
+    )
+    whole = replace(
+        networks,
+        links=(*networks.links, replace(sync, kind="backup"), replace(sync, kind="service")),
+        advanced=replace(networks.advanced, preferred=OWN, preferred_delay_min=5),
+        networks=(
+            *networks.networks,
+            Network(ip_interface("2001:db8:9::1/64"), "lan0.9", "", "slaac", ip_address("2001:db8:9::1")),
+        ),
+        pppoe=(
+            Connection("isp", "wan0", "user", "secret", "svc", "ac", 1480, False, False),
+            Connection("isp 2", "wan1", "user", "secret"),
+        ),
+        interfaces=(_interface(), replace(_interface(), port="lan0.9", apart=True)),
+        notify=(
+            Target(
+                "noc",
+                "mail",
+                "mail.example",
+                "user",
+                "secret",
+                "tls",
+                "a@example",
+                ("b@example",),
+                "f" * 64,
+                "critical",
+                5,
+                0,
+                False,
+            ),
+            Target("log", "syslog", "udp://10.0.0.9"),
+            Target("desk", "webhook", "https://desk.example/hook?hotel=1", password="Schlüssel"),
+        ),
+    )
+    return {"plain": plain, "with networks": networks, "with everything": whole}
+
+
+def _interface() -> NetworkInterface:
+    return NetworkInterface("lan0", {OWN: (ip_interface("10.0.0.1/24"),), PEER: (ip_interface("10.0.0.2/24"),)})
+
+
+def _messages() -> Lines:
+    """Heartbeat, sealed message and pairing, with what is random in them fixed."""
+    beat = Heartbeat(
+        kind=MessageType.BEAT,
+        role=Role.ACTIVE,
+        motive=HandoverReason.REQUEST,
+        term=Term(9, OWN),
+        listening=True,
+        maintenance=True,
+        served=True,
+        spread=True,
+        synchronous=True,
+        lease_left_ms=1900,
+        position=2**40,
+        revision=3,
+        arbiter=ArbiterUse.REQUIRED,
+        causes=frozenset({Cause(CauseKind.DISK, 1)}),
+        ports=(PortReport(b"\x02\0\0\0\0\1", True, True, True, True, True, True),),
+    )
+    challenges = mock.Mock(draw=lambda: b"12345678")
+    ends = [
+        datagram.Codec(b"cluster1", own, other, {7: KEY.secret}, 7, own[:8], challenges)
+        for own, other in ((b"A" * 16, b"B" * 16), (b"B" * 16, b"A" * 16))
+    ]
+    for number, sample in enumerate((*ends, *ends)):
+        data = sample.encode(beat, 1, 100.0 + number / 1000)
+        ends[1 - number % 2].decode(data, 1, 100.0 + number / 1000)
+        yield f"heartbeat {number}", data.hex()
+    with mock.patch("os.urandom", lambda size: bytes(range(size))):
+        message, request = peer.seal_request(KEY, OWN, PEER, b"i" * 16, b'{"verb": "hello"}')
+        receiver = peer.Receiver(PEER)
+        yield "sealed request", message.hex()
+        yield "sealed answer", receiver.seal_answer(request, b"{}").hex()
+        yield "sealed challenge", receiver.seal_challenge(request).hex()
+        code = pairing.new_code()
+    yield "pairing code", code
+    secrets = iter((b"j" * 32, b"o" * 32))
+    load_private_key = pairing.X25519PrivateKey.from_private_bytes
+    with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: load_private_key(next(secrets)))):
+        joiner = pairing.Joiner(OWN, pairing.code_hash(code))
+        offerer = pairing.Offerer(PEER, pairing.code_hash(code), 100.0)
+    hello = joiner.hello()
+    offer_bytes = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
+    joiner.on_offer(offer_bytes)
+    yield "pairing hello", hello.hex()
+    yield "pairing offer", offer_bytes.hex()
+    for number in range(2):
+        request_bytes = joiner.request(b'{"step": "facts"}')
+        answer = offerer.receive(request_bytes, 0.0, lambda _joiner, payload: payload)
+        assert joiner.on_answer(answer) == b'{"step": "facts"}'
+        yield f"pairing request {number}", request_bytes.hex()
+        yield f"pairing answer {number}", answer.hex()
+
+
+if __name__ == "__main__":
+    for name, value in sorted(surface().items()):
+        print(f"{name}\t{value}")

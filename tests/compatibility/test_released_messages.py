@@ -1,0 +1,55 @@
+"""The messages that released versions exchanged in the lab fit today's declarations, and are written back alike.
+
+``python -m tests.compatibility.recorder`` has recorded them.
+"""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.core import values
+from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
+from tests.compatibility.installation import releases
+from tests.support.declarations import declarations
+
+RECORDS = Path(__file__).parent
+CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
+
+
+def recorded_messages():
+    for version in releases():
+        for line in (RECORDS / f"messages-{version}.jsonl").read_text().splitlines():
+            message = json.loads(line)
+            yield pytest.param(message, id=f"{version} {message['channel']} {message['verb']}")
+
+
+def find_declaration(message):
+    """A worker's channel is named for its feature. Several workers know a request of the same name."""
+    channel = message["channel"]
+    candidates = {
+        declaration.__module__.split(".")[1]: declaration
+        for declaration in declarations(CHANNELS.get(channel, WorkerRequest))
+        if declaration.wire_name == message["verb"]
+    }
+    if len(candidates) == 1:
+        return candidates.popitem()[1]
+    return candidates.get(channel) or candidates["core"]
+
+
+def contains(written, recorded):
+    """Return whether JSON data has all that was recorded. A dataclass also writes the fields that are newer."""
+    if isinstance(recorded, dict):
+        return all(key in written and contains(written[key], value) for key, value in recorded.items())
+    if isinstance(recorded, list):
+        return len(written) == len(recorded) and all(map(contains, written, recorded))
+    return written == recorded
+
+
+@pytest.mark.parametrize("message", list(recorded_messages()))
+def test_a_released_message_is_read_and_written_alike(message):
+    request = find_declaration(message).from_json(message["arguments"])
+    assert contains(request.to_json(), message["arguments"])
+    assert request.to_json().keys() == message["arguments"].keys()
+    if message["channel"] == "peer":
+        assert contains(values.write(request.read_reply(message["reply"])) or {}, message["reply"])

@@ -1,0 +1,37 @@
+"""The history and the rehearsals that a released version has written open whole.
+
+A gateway replaces either file if it cannot read it, so only a comparison shows a loss.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.history.archive import Archive
+from flask_hsmx_cluster.rehearsal.logbook import Logbook
+from tests.compatibility.records import CAUSE, CLUSTER, example_book, fill_history, read_history
+
+RECORDS = Path(__file__).parent
+
+
+@pytest.mark.parametrize("release", sorted(RECORDS.glob("history-*.sql")), ids=lambda path: path.stem)
+def test_a_released_history_is_read_as_it_was_written(release: Path, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
+        connection.executescript(release.read_text())
+    present = Archive(tmp_path / "present.sqlite")
+    fill_history(present)
+    history = read_history(Archive(tmp_path / "released.sqlite"))
+    assert history == read_history(present)
+    assert all(history.values())
+    assert {event["text"].key for event in history["events"].values()} == {CAUSE.key}, "it can still be translated"
+
+
+@pytest.mark.parametrize("release", sorted(RECORDS.glob("rehearsals-*.json")), ids=lambda path: path.stem)
+def test_released_rehearsals_are_read_as_they_were_written(release: Path) -> None:
+    book = Logbook(release, lambda: CLUSTER).book
+    assert book == example_book()
+    assert book.sheets[0].cause.key == CAUSE.key, "it can still be translated"

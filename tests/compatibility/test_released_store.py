@@ -1,0 +1,46 @@
+"""The node store that a released version has written opens whole."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster import models
+from flask_hsmx_cluster.core.store.store import NodeStore
+from tests.compatibility.installation import take_out
+from tests.compatibility.node_store import BOOT, contents, fill
+
+RELEASED = sorted((Path(__file__).parent).glob("node-store-*.sql"))
+
+
+@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: Path, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
+        connection.executescript(release.read_text())
+    released = NodeStore(tmp_path / "released.sqlite")
+    present = NodeStore(tmp_path / "new.sqlite", "gateway-a")
+    with BOOT:
+        fill(present)
+        released.check_integrity()
+        assert contents(released) == contents(present)
+    for store in (released, present):
+        store.close()
+
+
+def test_the_recorded_store_has_something_in_every_table() -> None:
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.executescript(RELEASED[-1].read_text())
+        empty = [
+            name
+            for name in models.Base.metadata.tables
+            if not connection.execute(f"SELECT count(*) FROM {name}").fetchone()[0]
+        ]
+    assert empty == ["joining"]
+
+
+def test_a_clone_without_the_released_commit_says_what_it_takes(tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match="git fetch --unshallow"):
+        take_out("0" * 40, tmp_path / "released")

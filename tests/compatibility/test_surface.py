@@ -1,0 +1,131 @@
+"""Nothing that was released is gone or has changed: public names, and bytes that two versions compute alike.
+
+The files ``tests/compatibility/released-*.txt`` were written by the released source itself. For a new release::
+
+    python -m tests.compatibility.surface > tests/compatibility/released-VERSION.txt
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
+from flask_hsmx_cluster.version import __version__
+
+from .installation import releases
+from .surface import KEY, examples, surface
+
+RECORDS = Path(__file__).parent
+RELEASED = sorted(RECORDS.glob("released-*.txt"))
+#: Facts whose value is English prose. They must exist, but may be reworded.
+PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
+#: The explanation in a rule for a table is prose, too.
+WHY = re.compile(r"""why=('[^']*'|"[^"]*")""")
+
+
+def released(path: Path) -> dict[str, str]:
+    return dict(line.split("\t", 1) for line in path.read_text().splitlines())
+
+
+@pytest.fixture(scope="module")
+def present() -> dict[str, str]:
+    return surface()
+
+
+def is_kept(name: str, before: str, now: str | None) -> bool:
+    """Return whether callers of a release notice nothing. They may be asked for less than before, never for more."""
+    if now is not None and name.endswith(" needs"):
+        return set(now.split(", ")) <= {*before.split(", "), ""}
+    if now is not None and name in PROSE:
+        return re.split("['\"]", now)[0] == re.split("['\"]", before)[0]  # an argument keeps its position
+    if now is not None and name.startswith("REST ") and before == "any":
+        return True  # a schema may become more specific
+    before = WHY.sub("why", before)
+    now = now and WHY.sub("why", now)
+    return now in (before, before.removesuffix(" required")) or str(now).startswith(f"{before} = ")
+
+
+@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str, str]) -> None:
+    lost = [
+        f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
+        for name, before in released(release).items()
+        if not is_kept(name, before, present.get(name))
+    ]
+    assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
+
+
+@pytest.mark.parametrize("version", releases())
+def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version: str) -> None:
+    expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
+    assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
+    assert version != __version__
+
+
+def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) -> None:
+    """A new column needs a higher schema version, and a chapter on downgrading in the manual."""
+    before = released(RELEASED[-1])
+    tables = {name.partition(".")[0] for name in before if name.startswith("stored ")}
+    assert not [name for name in present if name.partition(".")[0] in tables and name not in before]
+
+
+@pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
+def test_settings_that_a_release_signed_are_valid_and_stay_as_they_are(release: Path) -> None:
+    """The test of the released interfaces covers that this version signs them alike."""
+    signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
+    assert len(signed) == len(examples())
+    for revision_json in signed:
+        revision = Revision.from_dict(revision_json)
+        revision.verify([KEY])
+        assert revision.to_dict() == revision_json
+        with pytest.raises(RevisionRefused):
+            replace(revision, number=revision.number + 1).verify([KEY])
+
+
+def test_the_signed_settings_have_every_kind_of_value() -> None:
+    """A new setting belongs into these examples: its form is as fixed as that of the others once it is released."""
+    values_by_field: dict[str, list[object]] = {}
+    for settings in examples().values():
+        collect_values(settings, values_by_field)
+    assert not [name for name, values in values_by_field.items() if all(value in ("", (), None) for value in values)]
+    assert not [
+        name for name, values in values_by_field.items() if isinstance(values[0], bool) and len(set(values)) < 2
+    ]
+
+
+def collect_values(value: object, values_by_field: dict[str, list[object]]) -> None:
+    """Note each value by its class and field."""
+    if dataclasses.is_dataclass(value):
+        for field in dataclasses.fields(value):
+            inner = getattr(value, field.name)
+            values_by_field.setdefault(f"{type(value).__name__}.{field.name}", []).append(inner)
+            collect_values(inner, values_by_field)
+    elif isinstance(value, Mapping | tuple):
+        for inner in value.values() if isinstance(value, Mapping) else value:
+            collect_values(inner, values_by_field)
+
+
+@pytest.mark.parametrize(
+    "name, before, now, kept",
+    [
+        ("f() needs", "a, b", "a", True),
+        ("f() needs", "a", "a, b", False),
+        ("f() needs", "", "a", False),
+        ("f(a)", "0", "0 = None", True),
+        ("f(a)", "0 = 1", "0 = 2", False),
+        ("f(a)", "0", "1", False),
+        ("flask cluster x --y", "text required", "text", True),
+        ("flask cluster x --y", "text", "text required", False),
+        ("settings digest", "ab", "ac", False),
+        ("route /role", "role", None, False),
+    ],
+)
+def test_a_compatible_change_may_require_less_of_callers(name: str, before: str, now: str | None, kept: bool) -> None:
+    assert is_kept(name, before, now) is kept

@@ -1,1 +1,0 @@
-"""Generates ``docs/guarantees.md`` and ``decisions.md`` from the decision code: ``python -m tests.promise``."""

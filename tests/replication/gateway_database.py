@@ -1,0 +1,128 @@
+"""One gateway's database with all that the replicator puts into it, but without its agent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from psycopg.conninfo import make_conninfo
+
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.scope.scope import Scope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.storage import schema
+from sample_app.lab.postgres import PostgresServer
+
+from .conftest import BY_PASSWORD, FOLLOWER, PASSWORD
+
+NODE_IDS = ("a" * 32, "b" * 32)
+#: What is waited for here happens within a second; on a machine under load, within this time, s.
+TIMEOUT_S = 60.0
+
+
+def boot_time_s() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def wait_until(happened: Callable[[], object]) -> None:
+    """Wait for something; an error if it does not happen within :data:`TIMEOUT_S`."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while not happened():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"{happened} after {TIMEOUT_S:.0f} s")
+        time.sleep(0.005)
+
+
+class GatewayDatabase:
+    """A gateway whose database is ready to be active or passive; it is neither yet.
+
+    :param tables: SQL that makes the host's tables.
+    :param guarded: with the guard on the shared tables.
+    """
+
+    def __init__(
+        self, server: PostgresServer, node_id: str, peer_id: str, scope: Scope, tables: str, guarded: bool = True
+    ) -> None:
+        self.server = server
+        self.node_id = node_id
+        self.peer_id = peer_id
+        self.scope = scope
+        self._guarded = guarded
+        with server.connect() as connection:
+            connection.execute(tables)
+        self.connection: Connection
+        self.promoter: Connection
+        self.sequences: Sequences
+        self.connect()
+
+    def connect(self) -> None:
+        """Do what a replicator does that is told its set-up, also after the server was restarted."""
+        self.connection = connect(self.server.dsn, quiet=True)
+        self.promoter = connect(self.server.dsn, quiet=True)
+        make_roles(self.connection, [])
+        self.connection.execute("SET search_path = public")  # tests write as the host does, too
+        schema.install(self.connection, self.node_id, self.peer_id)
+        subscriptions.publish(self.connection, self.scope)
+        for statement in mirror_trigger_sql(self.scope):
+            self.connection.execute(statement.encode())
+        if self._guarded:
+            write_fence.arm(self.connection, self.scope)
+        subscriptions.make_slots(self.connection, self.scope, self.peer_id)
+        self.sequences = Sequences(self.connection, self.scope)
+
+    def close(self) -> None:
+        self.connection.close()
+        self.promoter.close()
+
+    @property
+    def slot(self) -> str:
+        """The slot from which the other gateway's synchronous subscription reads."""
+        return subscriptions.slot_of(SUBSCRIPTION, self.peer_id)
+
+    def promote(self, term: int, lease_s: float = 1000) -> Fork:
+        fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
+        timelines.assign_incarnation(self.connection, self.node_id)
+        return fork
+
+    def follow(self, active: GatewayDatabase, role: str = FOLLOWER) -> None:
+        """Subscribe to the other gateway, and wait until both streams run.
+
+        :param role: as whom; the cluster's own is let in by no rule of a server that was set up for a cluster.
+        """
+        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
+        if role != FOLLOWER:
+            by_password = f"GRANT {BY_PASSWORD} TO {role}; ALTER ROLE {role} PASSWORD '{PASSWORD}'"
+            active.connection.execute(by_password.encode())
+        conninfo = make_conninfo(active.server.dsn, user=role, password=PASSWORD)
+        subscriptions.subscribe(self.connection, conninfo, self.scope, self.node_id)
+        slots = [subscriptions.slot_of(name, self.node_id) for name in subscriptions.subscriptions(self.scope)]
+        streaming = (
+            "SELECT count(*) FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid "
+            "WHERE r.state = 'streaming' AND s.slot_name = ANY(%s)"
+        )
+        wait_until(lambda: fetch_one(active.connection, streaming, slots) == len(slots))
+
+    def be_synchronous(self) -> None:
+        """Let commits wait for the other gateway."""
+        commit_mode.set_standby_name(self.connection, SUBSCRIPTION)
+        wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
+
+    def maintain_active(self) -> None:
+        """Do once what the agent does every second while this gateway is active."""
+        promotion.complete_promotion(self.connection, self.scope, self.peer_id)
+        self.sequences.publish_positions(self.connection)
+
+    def maintain_passive(self) -> None:
+        """Do once what the agent does every second while this gateway is passive."""
+        promotion.warm_up(self.promoter, self.sequences)
+        subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
+        subscriptions.streams(self.connection)
+
+    def wait_for(self, active: GatewayDatabase) -> None:
+        """Wait until everything that the active one has written is applied here."""
+        if not promotion.wait_for_confirmation(active.connection, active.slot, TIMEOUT_S):
+            raise TimeoutError("not confirmed")

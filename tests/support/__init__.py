@@ -1,0 +1,1 @@
+"""What the suites share: waiting, the browser, and readers of the package."""

@@ -1,0 +1,60 @@
+"""The manual's table of what the status page shows for each fault. The lab and the web tests check it."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from pathlib import Path
+
+from flask_hsmx_cluster.core.health import alarms
+from flask_hsmx_cluster.core.values import Json
+from flask_hsmx_cluster.status import text as words
+
+PAGE = Path(__file__).parents[2] / "docs" / "monitoring.md"
+#: The parts of each row's status in the lab that the page depends on.
+RECORDINGS = Path(__file__).parents[1] / "web" / "fault_statuses.jsonl"
+
+
+@dataclass(frozen=True)
+class Row:
+    """What one gateway, ``a`` or ``b``, shows during a fault."""
+
+    fault: str
+    gateway: str
+    headline: str
+    button: str
+    alarms: tuple[str, ...]
+    folded: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.fault}: page of {self.gateway}"
+
+    def differences(self, status: Json) -> list[str]:
+        """Return what a status says against this row."""
+        causes = {alarm["key"] for alarm in alarms.root_causes(status["alarms"])}
+        folded = {alarm["key"] for alarm in status["alarms"]} - causes
+        button = words.describe_step(status["next_step"], status).removesuffix(" …")
+        differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
+        differences += [f"lacks {glob}" for glob in self.alarms if not any(fnmatchcase(key, glob) for key in causes)]
+        differences += [f"does not fold {key}" for key in self.folded if key not in folded]
+        if words.describe_headline(status) != self.headline:
+            differences.append(f"says {words.describe_headline(status)}")
+        if button != self.button:
+            differences.append(f"advises {button}")
+        return differences
+
+
+def read_rows() -> list[Row]:
+    table = PAGE.read_text().partition("| fault |")[2].partition("\n\n")[0]
+    return [_read_row(line) for line in table.splitlines()[2:]]
+
+
+def _read_row(line: str) -> Row:
+    fault, gateway, headline, button, causes, folded = (cell.strip() for cell in line.split("|")[1:-1])
+    headline = f"gateway-{headline[0].lower()}{headline[1:]}"
+    return Row(fault, gateway.lower(), headline, button, _keys(causes), _keys(folded))
+
+
+def _keys(cell: str) -> tuple[str, ...]:
+    return tuple(re.findall("`(.+?)`", cell))

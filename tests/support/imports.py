@@ -1,0 +1,26 @@
+"""Reads from the source which module of the package imports which."""
+
+import ast
+from pathlib import Path
+
+PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
+#: The path of each module, by its name below the package.
+MODULES = {".".join(path.relative_to(PACKAGE).with_suffix("").parts): path for path in PACKAGE.rglob("*.py")}
+
+
+def imports_of(module, lazy=False):
+    """Yield what a module imports: our modules by name, libraries in angle brackets.
+
+    :param lazy: also what it imports inside functions, or only for mypy.
+    """
+    tree = ast.parse(MODULES[module].read_text())
+    for node in ast.walk(tree) if lazy else tree.body:
+        if isinstance(node, ast.Import):
+            yield from (f"<{alias.name.split('.')[0]}>" for alias in node.names)
+        elif isinstance(node, ast.ImportFrom) and not node.level:
+            yield f"<{node.module.split('.')[0]}>"
+        elif isinstance(node, ast.ImportFrom):
+            base = [*module.split(".")[: -node.level], *filter(None, [node.module])]
+            for alias in node.names:
+                candidates = ([*base, alias.name], [*base, alias.name, "__init__"], base, [*base, "__init__"])
+                yield next(name for name in map(".".join, candidates) if name in MODULES)

@@ -1,0 +1,98 @@
+"""``decisions.md``: the decision tables, the hard cases, and the steps of each bound."""
+
+from __future__ import annotations
+
+import re
+
+from flask_hsmx_cluster.core.decision.bounds import Fault, Site, Step, bound
+from flask_hsmx_cluster.core.decision.model import NEVER, Timing
+from flask_hsmx_cluster.status import guarantees as words
+from tests.simulation.hard_cases import HARD_CASES
+
+from .markdown import anchor, generated, table
+from .questions import SECTIONS, TABLES
+
+SHARED = Site(Timing(), data=True, services=True)
+
+HEAD = """\
+# Decisions
+
+This page is the detail behind [Guarantees](../../docs/guarantees.md): the [decision tables](#decision-tables), the
+[hard cases](#hard-cases) with their tests, and the [steps of each time](#steps-of-each-time).
+[How it works](../../docs/how-it-works.md) explains the terms.
+
+## Decision tables
+
+The tables are made by running `flask_hsmx_cluster/core/decision/` on every combination of evidence. Each combination is in
+exactly one row, and a dash means "any". To *take over* is to make the database writable, start the early services,
+lease the addresses and announce them. Every place in the code that takes or gives up the role is covered.
+"""
+
+HARD_CASES_TEXT = """\
+## Hard cases
+
+Each row is a way in which two-node clusters fail, the rule that prevents it, and the tests that prove it. Comments in
+the source cite a hard case by its key. *Chaos* names the [random faults](../README.md#chaos) that cause it. If the
+[simulator](../README.md#simulation) or chaos can't show a case, the row gives the reason.
+"""
+
+STEPS_TEXT = """\
+## Steps of each time
+
+Times are in ms, with the default settings and the slowest database and services that a takeover waits for. The formulas
+are in `flask_hsmx_cluster/core/decision/bounds.py`, and `tests/simulation/test_bounds.py` compares the sums with the
+decision code.
+"""
+
+
+def sums() -> str:
+    rows = []
+    for promise in words.list_guarantees(SHARED):
+        for what, parts, total in (
+            ("outage", promise.bound.none, promise.bound.none_s),
+            ("split-brain", promise.bound.two, promise.bound.two_s),
+        ):
+            if parts and total != NEVER:
+                steps = " + ".join(f"{step.name} {in_ms(step)}" for step in parts)
+                rows.append([promise.title, what, steps, words.format_bound(total)])
+    return table(["fault", "bound", "steps", "sum"], rows)
+
+
+def steps() -> str:
+    formulas: dict[str, str] = {}
+    for fault in Fault:
+        for step in (*bound(fault, SHARED).none, *bound(fault, SHARED).two):
+            if step.seconds != NEVER:
+                formulas.setdefault(re.sub(r"^\d+ (\w+)s$", r"\1", step.name), step.formula)
+    return table(["step", "at most"], [[name, formula] for name, formula in formulas.items()])
+
+
+def in_ms(step: Step) -> str:
+    return f"{step.seconds * 1000:.0f}"
+
+
+def hard_cases() -> str:
+    rows = []
+    for case in HARD_CASES:
+        proofs = [f"`{scenario}`" for scenario in case.scenarios]
+        if case.chaos:
+            proofs.append(f"chaos: {', '.join(f'`{kind}`' for kind in case.chaos)}")
+        reasons = (("simulated", case.not_simulated), ("in chaos", case.not_in_chaos))
+        proofs += [f"*not {where}: {why}*" for where, why in reasons if why]
+        rows.append([f"`{case.key}`", case.title, case.rule, "<br>".join(proofs)])
+    return table(["key", "what happens", "rule", "proved by (below `tests/`)"], rows)
+
+
+def contents() -> str:
+    """Return where to look, by what happens."""
+    return "\n".join(
+        f"- **{section}**: {' · '.join(f'[{one.title}](#{anchor(one.title)})' for one in tables)}"
+        for section, tables in SECTIONS.items()
+    )
+
+
+def page() -> str:
+    parts = [HEAD, contents()]
+    for decision in TABLES:
+        parts += [f"### {decision.title}", f"{decision.text} ({decision.states} combinations.)", decision.markdown()]
+    return generated(*parts, HARD_CASES_TEXT, hard_cases(), STEPS_TEXT, sums(), steps())

@@ -1,0 +1,515 @@
+"""Forming a cluster: both agree or nothing has changed; a lost answer is recovered."""
+
+from __future__ import annotations
+
+import shutil
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from sqlalchemy import text
+
+from flask_hsmx_cluster.core.store.sqlite import StoreError
+from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PairingFailed, PeerUnavailable, RequestRefused
+from flask_hsmx_cluster.membership import join
+from flask_hsmx_cluster.membership.introduction import describe_self
+from flask_hsmx_cluster.settings import checks
+from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, port, settings_of_one, without_real_links
+
+pytestmark = pytest.mark.slow
+
+OTHER_CODE = "0000-0000-0000-0000-0000"
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+    without_real_links(monkeypatch)
+    with in_memory() as root:
+        world = World(root)
+        yield world
+        world.close()
+
+
+def state_of(world: World) -> list[Any]:
+    """Everything that forming may change."""
+    state = []
+    for gateway in world.gateways.values():
+        store = gateway.store
+        state.append(
+            (store.revision_state(), store.keys(), store.joining(), store.peer(), gateway.heartbeat.membership)
+        )
+    return state
+
+
+def keys_of(error: ChecksFailed) -> set[str]:
+    return {finding.key for finding in error.findings if finding.blocking}
+
+
+def test_a_new_cluster_becomes_active_at_once_and_shows_a_code(world: World) -> None:
+    made = world.a.service.create(settings_of_one())
+    assert made["revision"] == 1
+    assert made["expires_in_s"] == 600
+    assert len(made["code"].replace("-", "")) == 20
+    membership = world.a.heartbeat.membership
+    assert membership is not None
+    assert membership.claim
+    assert len(membership.keys[0].secret) == 32
+    settings = world.a.service.settings()
+    assert settings["formed"]
+    assert settings["settings"]["nodes"] == [{"node_id": settings["node_id"], "name": "A"}]
+    assert world.a.service.status()["pairing"].keys() == {"expires_in_s"}
+
+
+def test_after_a_join_both_have_the_same_settings_and_keys(world: World) -> None:
+    world.form()
+    a = world.a
+    b = world.b
+    assert a.store.revision_state().applied == b.store.revision_state().applied
+    assert a.store.keys() == b.store.keys()
+    assert [node.name for node in b.heartbeat.membership.settings.nodes] == ["A", "B"]
+    assert b.service.status()["peer"]["firmware"] == "5.3"
+    assert not b.heartbeat.membership.claim
+    assert {
+        kind: set(link.ends) for kind in ("sync", "backup") if (link := b.heartbeat.membership.settings.link(kind))
+    } == {
+        "sync": {a.store.node_id, b.store.node_id},
+        "backup": {a.store.node_id, b.store.node_id},
+    }
+    assert a.service.status()["pairing"] is None
+    assert not a.service.settings()["pending"]
+    assert not b.service.settings()["pending"]
+    assert (a.heartbeat.role, b.heartbeat.role) == ("active", "passive")
+
+
+def test_gateways_cloned_from_a_booted_image_can_join(world: World) -> None:
+    for name in "AB":
+        world.gateways[name].store.close()
+    shutil.rmtree(world.root / "B")
+    shutil.copytree(world.root / "A", world.root / "B")
+    a = world.start("A")
+    b = world.start("B")
+    assert b.store.node_id == a.store.node_id
+    assert b.service.status()["alarms"] == []
+    assert "foreign_machine" not in b.event_kinds()
+    world.form()
+    assert a.store.node_id != b.store.node_id
+    assert len(a.store.revision_state().applied.settings.nodes) == 2
+
+
+def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
+    """Both have one machine id, and the store knew no network card yet."""
+    a = world.a
+    b = world.b
+    (world.root / "B" / "machine-id").write_text("machine A")
+    with b.store.file.invalidating_session() as session:
+        session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
+    world.form()
+    assert a.store.node_id != b.store.node_id
+    assert len(a.store.revision_state().applied.settings.nodes) == 2
+    assert any("same machine ID" in event["text"] for event in b.service.events(10)["events"])
+
+
+def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(0)
+    code = world.a.service.create(settings_of_one())["code"]
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    secret = world.a.store.keys()[0].secret
+    plain = code.replace("-", "").encode()
+    for _routes, _path, body in world.posted:
+        assert secret not in body
+        assert secret.hex().encode() not in body
+        assert plain not in body
+        assert b"sync0" not in body
+    assert secret.hex() not in caplog.text
+    assert code not in caplog.text
+    assert secret.hex() not in repr(world.a.heartbeat.membership)
+    assert repr(secret) not in repr(world.a.heartbeat.membership)
+
+
+@pytest.mark.parametrize(
+    ("code", "says"),
+    [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "cannot contain 'U'"), ("0" * 19 + "1", "typing error")],
+)
+def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: str, says: str) -> None:
+    world.a.service.create(settings_of_one())
+    with pytest.raises(PairingFailed, match=says):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert not world.posted
+
+
+def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: World) -> None:
+    """Anybody on the guests' network can send them: a dead gateway must be replaceable all the same."""
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    connection = world.a.store.file._engine.raw_connection().driver_connection
+    written = set()
+    for _ in range(10):
+        with pytest.raises(PairingFailed, match="does not accept"):
+            world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
+        written.add(connection.total_changes)
+    assert state_of(world) == before
+    assert world.a.event_kinds().count("pairing_attempt") == 1
+    assert len(written) == 1
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+
+
+@pytest.mark.parametrize("at", [2, 3, 7])
+def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    messages = iter(range(1, 100))
+
+    def restart(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
+        if next(messages) == at:
+            world.restart("A")
+        return deliver()
+
+    world.tap = restart
+    with pytest.raises(PairingFailed) as refused:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert "again with the same code" in refused.value.remedy
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+
+
+def test_a_code_from_an_earlier_boot_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    monkeypatch.setattr("flask_hsmx_cluster.core.store.store.machine_boot_id", lambda: "another boot")
+    with pytest.raises(PairingFailed, match="no valid pairing code"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+
+
+def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    later = checks.time.clock_gettime(checks.time.CLOCK_BOOTTIME) + 601
+    monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.boot_time_s", lambda: later)
+    with pytest.raises(PairingFailed, match="no valid pairing code") as refused:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert "`flask cluster pairing-code`" in refused.value.remedy, "what the first gateway does not refuse"
+    world.a.jobs()["expire the pairing code"][1]()
+    assert world.a.store.pairing() is None
+
+
+def test_a_used_code_is_refused_for_another_gateway(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    world.b.service.leave(force=True)
+    world.b.store.reset_identity("another machine", {})
+    with pytest.raises(PairingFailed, match=r"no valid pairing code|already been used"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+
+
+def test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing(world: World) -> None:
+    world.form()
+    before = state_of(world)
+    for message in ("", "AAAA", "not base64!", "QUJDRA==" * 50):
+        with pytest.raises(RequestRefused):
+            world.a.service.peer(message, "10.9.0.2")
+        with suppress(RequestRefused):
+            world.a.service.pair(message)
+    assert state_of(world) == before
+
+
+# -- every finding of the table: refused, nothing changed on either ---------------------------------------------
+
+
+def _missing_port(world: World) -> None:
+    world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "sync0"]
+
+
+def _missing_address(world: World) -> None:
+    world.b.heartbeat.own_ports[1]["addresses"] = []
+
+
+def _no_carrier(world: World) -> None:
+    world.b.heartbeat.own_ports[2]["carrier"] = False
+
+
+def _no_carrier_on_inviter(world: World) -> None:
+    world.a.heartbeat.own_ports[2]["carrier"] = False
+
+
+def _renamed_port(world: World) -> None:
+    world.b.heartbeat.own_ports[0] = port("eth7", world.b.heartbeat.mac, "10.0.0.2/24")
+
+
+def _address_in_use(world: World) -> None:
+    world.b.heartbeat.stranger = "02:66:66:66:66:66"
+
+
+def _other_network(world: World) -> None:
+    world.b.heartbeat.blind = True
+
+
+def _same_name(world: World) -> None:
+    object.__setattr__(world.b.config, "node_name", "a")
+
+
+def _unheard_link(world: World) -> None:
+    HeardWindow.unheard = {"backup"}
+
+
+FAULTS: list[tuple[str, Callable[[World], None]]] = [
+    ("port_missing", _missing_port),
+    ("address_missing", _missing_address),
+    ("no_carrier", _no_carrier),
+    ("no_carrier", _no_carrier_on_inviter),
+    ("port_names_differ", _renamed_port),
+    ("virtual_ip_in_use", _address_in_use),
+    ("not_same_network", _other_network),
+    ("node_name", _same_name),
+    ("heartbeat_unreachable", _unheard_link),
+]
+
+
+@pytest.mark.parametrize(("key", "fault"), FAULTS, ids=[fault.__name__ for _, fault in FAULTS])
+def test_each_finding_refuses_and_changes_nothing(world: World, key: str, fault: Callable[[World], None]) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    fault(world)
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert key in keys_of(failed.value)
+    assert all(finding.remedy for finding in failed.value.findings)
+    assert state_of(world) == before
+
+
+def test_unreachable_web_app_refuses(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    # from A to B only: the joiner's own tries succeed, the creator's does not
+    monkeypatch.setattr(checks, "reachable", lambda route, port: "refused" if route.remote.endswith(".2") else "")
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert keys_of(failed.value) == {"http_unreachable"}
+    assert "TCP port 80" in str(failed.value)
+    assert state_of(world) == before
+
+
+def let_joiner_report(monkeypatch: pytest.MonkeyPatch, **changes: int) -> None:
+    monkeypatch.setattr(join, "describe_self", lambda *parts: replace(describe_self(*parts), **changes))
+
+
+def test_incompatible_protocol_refuses(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    let_joiner_report(monkeypatch, protocol=9, protocol_least=9)
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert "protocol_incompatible" in keys_of(failed.value)
+    assert state_of(world) == before
+
+
+def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
+    code = world.a.service.create({**settings_of_one(), "notify": [target]})["code"]
+    let_joiner_report(monkeypatch, protocol=5, protocol_least=1)
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
+    assert [(finding.key, finding.remedy[:8]) for finding in failed.value.findings] == [
+        ("protocol_incompatible", "Update B")
+    ]
+
+
+def test_a_full_disk_or_a_port_in_use_refuses_the_join(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: type("Usage", (), {"free": 1_000_000})())
+    with pytest.raises(ChecksFailed) as failed:
+        world.a.service.create(settings_of_one())
+    assert keys_of(failed.value) == {"disk_space"}
+    assert world.a.store.revision_state() is None
+    assert world.a.heartbeat.membership is None
+
+
+def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
+    world.form()
+    with pytest.raises(RequestRefused, match="already"):
+        world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
+    with pytest.raises(RequestRefused, match="already"):
+        world.a.service.create(settings_of_one())
+    with pytest.raises(RequestRefused, match="two gateways"):
+        world.a.service.pairing_code()
+
+
+def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join("10.9.0.1", code, {"sync": ENDS_OF_B["sync"]})
+    assert keys_of(failed.value) == {"link_end_missing"}
+    assert state_of(world) == before
+
+
+def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    before = state_of(world)
+    world.a.heartbeat.refuse = "No such device"
+    with pytest.raises(ClusterError, match="No such device"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    world.a.heartbeat.refuse = ""
+    assert state_of(world) == before
+
+
+def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.b.heartbeat.refuse = "No such device"
+    with pytest.raises(ClusterError, match="No such device"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert world.b.store.revision_state() is None
+    assert not world.b.store.keys()
+    assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
+
+
+def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It must not tell the other gateway that it has left, and come up as a member after all."""
+    code = world.a.service.create(settings_of_one())["code"]
+    world.b.heartbeat.refuse = "No such device"
+    with monkeypatch.context() as disk:
+
+        def tap(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
+            if world.b.store.joining() is not None:  # what was agreed is written
+                disk.setattr(world.b.store, "forget_cluster", Mock(side_effect=StoreError("The disk is full.")))
+            return deliver()
+
+        world.tap = tap
+        with pytest.raises(StoreError, match="disk is full"):
+            world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert len(world.a.service.settings()["settings"]["nodes"]) == 2
+    world.b.heartbeat.refuse = ""
+    assert world.b.jobs()["finish joining"][1]() == "joined"
+    assert world.b.store.keys() == world.a.store.keys()
+
+
+def test_a_kernel_error_during_creation_leaves_no_cluster(world: World) -> None:
+    world.a.heartbeat.refuse = "No such device"
+    with pytest.raises(ClusterError, match="No such device"):
+        world.a.service.create(settings_of_one())
+    assert world.a.store.revision_state() is None
+    assert world.a.store.keys() == ()
+    assert world.a.heartbeat.applied[-1] is None
+
+
+# -- lost messages ----------------------------------------------------------------------------------------------
+
+
+class MessageDropper:
+    """Loses the answer (or the request) of the n-th message to A, once or from then on."""
+
+    def __init__(self, at: int, request: bool, for_good: bool) -> None:
+        self.at = at
+        self.request = request
+        self.for_good = for_good
+        self.seen = 0
+
+    def __call__(self, to: str, path: str, deliver: Callable[[], bytes]) -> bytes:
+        self.seen += 1
+        lose = self.seen >= self.at if self.for_good else self.seen == self.at
+        if lose and self.request:
+            raise PeerUnavailable("lost")
+        answer = deliver()
+        if lose:
+            raise PeerUnavailable("lost")
+        return answer
+
+
+@pytest.mark.parametrize("request_lost", [True, False])
+@pytest.mark.parametrize("at", range(2, 9))
+def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: bool) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.tap = MessageDropper(at, request_lost, for_good=False)
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
+    assert world.a.store.revision_state().applied.number == 2
+
+
+@pytest.mark.parametrize("restart", ["", "AB"])
+@pytest.mark.parametrize("request_lost", [True, False])
+@pytest.mark.parametrize("at", range(1, 10))
+def test_a_lost_connection_ends_with_both_joined_or_neither(
+    world: World, at: int, request_lost: bool, restart: str
+) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.tap = MessageDropper(at, request_lost, for_good=True)
+    with suppress(ClusterError):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    for name in restart:
+        world.restart(name)
+    assert "not yet" in str(finish(world)) or world.b.store.joining() is None
+    world.tap = lambda _to, _path, deliver: deliver()
+    finish(world)
+    assert world.b.store.joining() is None
+    formed = world.b.store.revision_state() is not None
+    both = len(world.a.store.revision_state().applied.settings.nodes) == 2
+    assert formed == both
+    if formed:
+        assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
+        assert world.b.heartbeat.membership is not None
+    else:
+        assert world.a.store.revision_state().prepared is None or world.a.store.revision_state().applied.number == 1
+        code = world.a.service.pairing_code()["code"]
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+
+
+def finish(world: World) -> str | None:
+    return world.b.jobs()["finish joining"][1]()
+
+
+def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.tap = MessageDropper(7, request=False, for_good=True)  # the answer to commit, and all after it
+    with pytest.raises(PeerUnavailable, match="confirmation is missing"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert [alarm["key"] for alarm in world.b.service.status()["alarms"]] == ["joining"]
+    world.tap = lambda _to, _path, deliver: deliver()
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
+    assert world.a.store.revision_state().applied.number == 2
+
+
+def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> None:
+    code = world.a.service.create(settings_of_one())["code"]
+    world.tap = MessageDropper(7, request=False, for_good=True)
+    with pytest.raises(PeerUnavailable, match="confirmation is missing"):
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert "`flask cluster leave --force`" in world.b.service.status()["alarms"][0]["remedy"]
+    with pytest.raises(RequestRefused, match="waiting for the other gateway's final confirmation"):
+        world.b.service.leave()
+    assert world.b.store.joining() is not None
+    assert world.b.service.leave(force=True) == {"left": True, "peer_informed": False}
+    assert world.b.service.status()["alarms"] == []
+    assert finish(world) == "nothing to finish"
+    with pytest.raises(RequestRefused, match="not in a cluster"):
+        world.b.service.leave(force=True)
+
+
+def test_settings_that_cannot_work_are_refused_on_creation(world: World) -> None:
+    for settings in (
+        settings_of_one(links=[]),
+        settings_of_one(nodes=[]),
+        settings_of_one(virtual_ips=[{"address": "10.0.0.255/24", "port": "lan0"}]),
+        {"nodes": 7},
+        settings_of_one(links=[{"kind": "sync", "ends": 3}]),
+    ):
+        with pytest.raises(ChecksFailed):
+            world.a.service.create(settings)
+    assert world.a.store.revision_state() is None
+    assert world.a.heartbeat.applied == []
+
+
+def test_two_creations_at_once_make_one_cluster(world: World) -> None:
+    outcomes: list[str] = []
+
+    def create() -> None:
+        try:
+            world.a.service.create(settings_of_one())
+            outcomes.append("created")
+        except RequestRefused:
+            outcomes.append("refused")
+
+    threads = [threading.Thread(target=create) for _ in range(2)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    assert sorted(outcomes) == ["created", "refused"]

@@ -1,0 +1,327 @@
+"""Replacing a dead gateway: the survivor forgets it, keeps everything else, and shows a code for the new one."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Role, Term
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.heartbeat.datagram import EVICTION_INTERVAL_S, EvictionNotice
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
+from flask_hsmx_cluster.core.rpc.envelope import open_answer
+from flask_hsmx_cluster.errors import ClusterError, PairingFailed, Replaced, RequestRefused
+from flask_hsmx_cluster.membership.invitation import InvitationManager
+from flask_hsmx_cluster.membership.pairing_api import ProposeJoin
+from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
+
+pytestmark = pytest.mark.slow
+
+ENDS_OF_C = {
+    "sync": {"port": "sync0", "address": "10.9.0.3/24"},
+    "backup": {"port": "backup0", "address": "10.8.0.3/24"},
+}
+
+#: Of the agent whose heartbeats are heard.
+RUN = b"this run"
+
+
+def dead(world: World, name: str = "B") -> World:
+    """Let a gateway be dead: no answer, no address."""
+    world.cut = True
+    world.gateways[name].heartbeat.role = "standalone"
+    return world
+
+
+def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
+    dead(world)
+    before = world.a.store.keys()
+    answer = world.a.service.replace()
+    assert answer["replaced"] == "B"
+    assert answer["code"]
+    assert answer["expires_in_s"] > 0
+    settings = world.a.service.settings()["settings"]
+    assert [node["name"] for node in settings["nodes"]] == ["A"]
+    assert [vip["address"] for vip in settings["virtual_ips"]] == [f"{LAN_ADDRESS}/24"]
+    assert world.a.heartbeat.role == "active"
+    assert "replaced" in world.a.event_kinds()
+    assert not set(before) & set(world.a.store.keys())
+    assert world.a.store.peer() is None
+
+
+def test_refusals_about_a_dead_peer_advise_replacing_it(world: World) -> None:
+    dead(world)
+    for act in (world.a.service.leave, world.a.service.pairing_code):
+        with pytest.raises(ClusterError) as refused:
+            act()
+        assert "`flask cluster replace`" in refused.value.remedy
+    assert world.a.heartbeat.role == "active"
+
+
+def test_the_new_gateway_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
+    dead(world)
+    revision_state = world.b.store.revision_state()
+    keys = world.b.store.keys()
+    code = world.a.service.replace()["code"]
+    world.cut = False
+    with pytest.raises(Replaced):
+        world.b.service.peer_ports()  # it is switched on again
+    assert world.a.service.status()["counters"]["peer_refused_retired_key"]
+    world.b.service.leave(force=True)  # stands for another machine, whose disk is empty
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A", "B"]
+    world.b.store.forget_cluster()
+    world.b.store.save_revision_state(revision_state, keys)  # a backup of the dead one's disk, put back
+    with pytest.raises(Replaced):
+        world.b.service.peer_ports()
+
+
+def test_a_stranger_does_not_get_in_without_the_code(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.b.service.leave(force=True)
+    with pytest.raises(PairingFailed):
+        world.b.service.join("10.9.0.1", "7KQM-2XWP-9RTC-4HVN", ENDS_OF_B)
+
+
+def test_replacing_is_refused_while_the_peers_agent_answers(world: World) -> None:
+    with pytest.raises(RequestRefused, match="B is still running: its agent answers"):
+        world.a.service.replace()
+    assert len(world.a.service.settings()["settings"]["nodes"]) == 2
+
+
+def test_replacing_is_refused_while_heartbeats_arrive(world: World) -> None:
+    dead(world)
+    world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
+    with pytest.raises(RequestRefused, match="its heartbeats arrive on backup"):
+        world.a.service.replace()
+
+
+def test_replacing_is_refused_while_the_peer_answers_for_the_virtual_ip(world: World) -> None:
+    world.cut = True  # the cables are cut, the other one serves
+    world.a.heartbeat.role = "passive"
+    world.b.heartbeat.role = "active"
+    with pytest.raises(RequestRefused, match=f"another machine answers at {LAN_ADDRESS}"):
+        world.a.service.replace()
+    assert world.a.store.peer() is not None
+
+
+def test_replacing_is_refused_without_a_peer(world: World) -> None:
+    world.b.service.leave()
+    with pytest.raises(RequestRefused, match="no other gateway"):
+        world.a.service.replace()
+
+
+def test_a_kernel_error_during_replacing_keeps_the_peer(world: World) -> None:
+    dead(world)
+    keys = world.a.store.keys()
+    world.a.heartbeat.refuse = "The kernel says no."
+    with pytest.raises(Exception, match="kernel"):
+        world.a.service.replace()
+    assert world.a.store.keys() == keys
+    assert len(world.a.service.settings()["settings"]["nodes"]) == 2
+
+
+# -- the dead one is switched on again ----------------------------------------------------------------------------
+
+
+def job(gateway: Gateway, name: str = "deliver settings") -> str | None:
+    return gateway.jobs()[name][1]()
+
+
+def alarms(gateway: Gateway) -> list[str]:
+    return [alarm["key"] for alarm in gateway.service.status()["alarms"]]
+
+
+def replaced(world: World) -> World:
+    """B was dead, and is on again; a new gateway C has taken its place."""
+    dead(world)
+    code = world.a.service.replace()["code"]
+    world.cut = False
+    c = world.start("C")
+    world.a.heartbeat.other = c.heartbeat
+    c.heartbeat.other = world.a.heartbeat
+    c.service.join("10.9.0.1", code, ENDS_OF_C)
+    world.b.heartbeat.role = "passive"
+    return world
+
+
+@pytest.mark.parametrize("role", ["passive", "active"])
+def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str) -> None:
+    dead(world)
+    code = world.a.service.replace()["code"]
+    world.cut = False
+    world.b.heartbeat.role = role
+    assert "replaced" in str(job(world.b))
+    for _ in range(2):
+        assert world.b.heartbeat.membership is None
+        assert world.b.heartbeat.role == "standalone"
+        assert "replaced" in str(job(world.b, "put settings in force"))
+        assert "replaced" in str(job(world.b))
+        assert world.b.heartbeat.membership is None
+        assert alarms(world.b) == ["replaced"]
+        status = world.b.service.status()
+        assert status["node"]["phase"] == "out_of_force"
+        assert "was replaced" in status["node"]["why"]
+        assert world.b.event_kinds().count("was_replaced") == 1
+        world.cut = True
+        world.b.heartbeat.role = "standalone"
+        world.restart("B")  # it remembers, and need not ask
+    assert world.a.heartbeat.role == "active"
+    assert alarms(world.a) == []
+    assert world.b.service.leave()["left"], "there is nobody to be told"
+    world.cut = False
+    world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert alarms(world.b) == []
+    assert world.b.heartbeat.role == "passive"
+
+
+def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: World) -> None:
+    """One that reaches nobody but the new gateway cannot ask: it does not know it."""
+    c = replaced(world).gateways["C"]
+    heartbeat = heartbeat_of(world.b)
+    for member in (world.a, c):
+        dismissal = dismissal_of(member)
+        answer = dismissal.answer(heartbeat, "lan0", 100.0)
+        assert answer
+        assert dismissal_of(world.b).is_notice_for_us(answer, RUN)
+        assert not dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
+        assert dismissal.answer(heartbeat, "sync", 100.0)
+        assert dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
+        assert not dismissal_of(world.b).is_notice_for_us(answer, b"later on"), "a recording, after a restart"
+        assert not any(dismissal_of(datagram).is_notice_for_us(answer, RUN) for datagram in (world.a, c)), (
+            "their key is newer"
+        )
+        assert not any(dismissal_of(world.b).is_notice_for_us(datagram, RUN) for datagram in damaged(answer))
+    assert not any(dismissal_of(c).answer(datagram, "lan0", 200.0) for datagram in damaged(heartbeat))
+    world.b.agent.cluster.withdraw()
+    world.b.agent.cluster.withdraw()
+    assert world.b.heartbeat.role == "standalone"
+    assert alarms(world.b) == ["replaced"]
+    assert world.b.event_kinds().count("was_replaced") == 1
+
+
+def test_members_do_not_dismiss_each_other(world: World) -> None:
+    c = replaced(world).gateways["C"]
+    for gateway, other in ((world.a, c), (c, world.a)):
+        assert dismissal_of(gateway).answer(heartbeat_of(other), "lan0", 100.0) is None
+
+
+def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
+    """The survivor's disk was put back to before the replacement: one of the two has to serve."""
+    revision_state = world.a.store.revision_state()
+    keys = world.a.store.keys()
+    assert revision_state is not None
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.b.heartbeat.role = "passive"
+    world.b.agent.cluster.withdraw()
+    world.a.store.forget_cluster()
+    world.a.store.save_revision_state(revision_state, keys)
+    world.restart("A").heartbeat.role = "active"
+    assert "absent" in str(job(world.a))
+    assert world.a.heartbeat.role == "active"
+    assert "replaced" not in alarms(world.a)
+
+
+def membership_of(gateway: Gateway) -> Membership:
+    membership = gateway.heartbeat.membership
+    assert membership is not None
+    return membership
+
+
+def dismissal_of(gateway: Gateway) -> EvictionNotice:
+    return topology.create_eviction_notice(membership_of(gateway))
+
+
+def heartbeat_of(gateway: Gateway) -> bytes:
+    codec = topology.create_codec(membership_of(gateway), RUN)
+    return codec.encode(Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, gateway.store.node_id)), 16, 100.0)
+
+
+def damaged(data: bytes) -> list[bytes]:
+    """Return it with one byte changed, for each of them, and cut short."""
+    changed = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in range(len(data))]
+    return [*changed, *(data[:length] for length in range(len(data)))]
+
+
+def test_a_request_under_a_retired_key_gets_only_the_dismissal(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    answers: list[dict[str, Any]] = []
+
+    def opened(*arguments: Any) -> bytes:
+        answers.append(json.loads(open_answer(*arguments)))
+        return json.dumps(answers[-1]).encode()
+
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.peer.open_answer", opened)
+    before = world.a.store.revision_state()
+    requests = list(world.a.heartbeat.requests)
+    for address in ("10.9.0.2", "192.0.2.9"):
+        world.tap = lambda _to, _path, _deliver, address=address: world.answer_from(address)
+        for ask in (world.b.service.failover, world.b.service.peer_ports):
+            with pytest.raises(Replaced, match="was replaced"):
+                ask()
+    assert answers == [{"ok": False, "error": Replaced().as_dict()}] * 4
+    assert world.a.store.revision_state() == before
+    assert world.a.heartbeat.requests == requests
+    assert world.a.store.peer() is None
+
+
+def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.b.heartbeat.role = "active"
+    assert world.b.service.leave()["left"]
+    assert world.b.heartbeat.role == "standalone"
+    assert not world.b.heartbeat.requests, "there is nobody to hand over to"
+
+
+def test_a_replaced_gateway_withdraws_even_on_a_full_disk(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.b.heartbeat.role = "active"
+    with full_disk(world.b.store):
+        job(world.b)
+        assert world.b.heartbeat.role == "standalone"
+        assert alarms(world.b) == ["replaced"]
+
+
+def test_a_replaced_gateway_cannot_replace_a_peer_that_answers(world: World) -> None:
+    dead(world)
+    world.a.service.replace()
+    world.cut = False
+    world.a.heartbeat.blind = world.b.heartbeat.blind = True  # the guests' network is out
+    with pytest.raises(RequestRefused, match="A is still running: its agent answers"):
+        world.b.service.replace()
+
+
+def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That version sends no retired keys."""
+    propose = InvitationManager.propose_join
+
+    def earlier(self: InvitationManager, request: ProposeJoin) -> dict[str, Any]:
+        answer = propose(self, request)
+        del answer["retired_keys"]
+        return answer
+
+    monkeypatch.setattr(InvitationManager, "propose_join", earlier)
+    c = replaced(world).gateways["C"]
+    assert c.heartbeat.role == "passive"
+    assert c.store.keys() == world.a.store.keys()
+    assert not c.store.retired_keys()
+
+
+def test_a_new_key_never_reuses_a_retired_key_id(world: World) -> None:
+    replaced(world)
+    dead(world, "C")
+    world.a.service.replace()
+    keys = [*world.a.store.keys(), *world.a.store.retired_keys()]
+    assert [key.key_id for key in keys] == [3, 2, 1]

@@ -1,0 +1,36 @@
+"""When the manager of the shared addresses reads the firmware's rules."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from flask_hsmx_cluster.network import manager
+from tests.unit.settings.test_rules import GOOD
+
+
+@pytest.mark.parametrize("proxies", [False, True])
+def test_the_firmware_is_read_every_second_after_a_takeover(monkeypatch, proxies):
+    settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
+    gateway = SimpleNamespace(now=0.0, role="passive", reads=[])
+    cluster = Mock(replaced=False, role=lambda: gateway.role)
+    cluster.settings.return_value = settings
+    heartbeat = Mock(ports=list)
+    monkeypatch.setattr(manager, "boot_time_s", lambda: gateway.now)
+    monkeypatch.setattr(manager, "read_references", lambda: gateway.reads.append(gateway.now))
+    monkeypatch.setattr(manager, "PortSysctls", lambda port: Mock(port=port, restore=list))
+    monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
+    monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=proxies, apply=lambda _active: False))
+    monkeypatch.setattr(manager, "KeptTable", lambda *_: Mock(apply=lambda *_: False))
+    networks = manager.NetworksManager(cluster, Mock(), heartbeat, Mock(), Mock(), Mock())
+    period_s, check = networks.periodic_jobs()[manager.JOB]
+    check()
+    gateway.now = 2.0
+    gateway.role = "active"
+    while gateway.now < 22:
+        check()
+        gateway.now += period_s()
+    assert gateway.reads == [0, *range(3, 12)]

@@ -1,0 +1,415 @@
+"""The control socket: who may ask, what is accepted, and that nobody can wear it out."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import select
+import socket
+import stat
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster import signals
+from flask_hsmx_cluster.control import (
+    MAX_FINDINGS,
+    MAX_LINE,
+    MAX_WORDS,
+    VERBS,
+    ControlClient,
+    error_from_dict,
+    result_from_dict,
+)
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.heartbeat.selector import LoopEnded, LoopSilent
+from flask_hsmx_cluster.core.node import control_server
+from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import ControlRequest
+from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
+from flask_hsmx_cluster.renewal.steps import KINDS
+from tests.support.declarations import declarations
+from tests.support.waiting import within
+
+
+class EchoDispatcher(Dispatcher):
+    """Answers every request with its name and arguments, unless a test has set ``reply``."""
+
+    def __init__(self) -> None:
+        super().__init__(ControlRequest)
+        self._declarations = {declaration.wire_name: declaration for declaration in declarations(ControlRequest)}
+        self.gate = threading.Event()
+        self.gate.set()
+        self.failure: Exception | None = None
+        self.reply: Any = None
+
+    def dispatch(self, request: Any) -> Any:
+        self.gate.wait(10)
+        if self.failure:
+            raise self.failure
+        return self.reply or {"verb": request.wire_name, "arguments": request.to_json()}
+
+
+@pytest.fixture
+def service() -> EchoDispatcher:
+    return EchoDispatcher()
+
+
+@pytest.fixture
+def server(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
+    config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
+    server = ControlServer(config, service, lambda address: address == "10.9.0.2")
+    server.start()
+    yield server
+    service.gate.set()
+    server.stop()
+
+
+@pytest.fixture
+def rated(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
+    """A server for which no time passes: nobody's rate recovers, however slow the machine is."""
+    config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
+    server = ControlServer(config, service, lambda address: address == "10.9.0.2", clock=lambda: 0.0)
+    server.start()
+    yield server
+    server.stop()
+
+
+def client(server: ControlServer) -> ControlClient:
+    return ControlClient(server._path)
+
+
+def raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, Any]:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+        connection.settimeout(10)
+        connection.connect(str(server._path))
+        try:
+            connection.sendall(data)
+            if close:
+                connection.shutdown(socket.SHUT_WR)
+        except OSError:
+            pass
+        answer = b""
+        while chunk := connection.recv(65536):
+            answer += chunk
+    found: dict[str, Any] = json.loads(answer)
+    return found
+
+
+def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
+    return raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
+
+
+def test_declared_signals_and_choices_exist() -> None:
+    assert all(hasattr(signals, verb.signal[0]) for verb in VERBS.values() if verb.signal)
+    assert set(VERBS["renewal_begin"].arguments["kind"].schema["enum"]) == set(KINDS)
+
+
+def test_the_server_passes_arguments_and_returns_the_reply(server: ControlServer) -> None:
+    assert client(server).call("events", limit=5) == {"verb": "events", "arguments": {"limit": 5}}
+    assert client(server).call("leave", force=True)["arguments"] == {"force": True}
+
+
+def test_the_socket_has_the_documented_mode_and_owner(server: ControlServer) -> None:
+    found = server._path.stat()
+    assert stat.S_IMODE(found.st_mode) == 0o660
+    assert found.st_gid == server._path.parent.stat().st_gid
+
+
+def test_unlisted_user_ids_are_refused(server: ControlServer) -> None:
+    server._allowed.clear()
+    with pytest.raises(NotAllowed, match=f"User id {os.getuid()}"):
+        client(server).call("status")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        b"\n",
+        b"{}\n",
+        b"[]\n",
+        b"null\n",
+        b"7\n",
+        b'{"verb": 7}\n',
+        b'{"verb": "status", "arguments": []}\n',
+        b"\xff\xfe\n",
+        b'{"verb": "__class__"}\n',
+        b'{"verb": "_cluster"}\n',
+        b'{"verb": "membership"}\n',
+        b'{"verb": "start"}\n',
+        b"[" * 100_000 + b"\n",
+    ],
+)
+def test_malformed_lines_are_refused(server: ControlServer, line: bytes) -> None:
+    answer = raw(server, line)
+    assert answer["ok"] is False
+    assert answer["error"]["code"] == "refused"
+
+
+@pytest.mark.parametrize(
+    ("verb", "arguments"),
+    [
+        ("status", {"x": 1}),
+        ("events", {"limit": 0}),
+        ("events", {"limit": 10**9}),
+        ("events", {"limit": True}),
+        ("events", {"limit": "5"}),
+        ("events", {"before": -1}),
+        ("propose", {"settings": {}}),
+        ("propose", {"settings": [], "base_revision": 1}),
+        ("propose", {"settings": {}, "base_revision": 1.5}),
+        ("create", {}),
+        ("join", {"address": "x" * 65, "code": "", "ends": {}}),
+        ("leave", {"force": 1}),
+        ("join", {"address": 7, "code": "", "ends": {}}),
+        ("maintenance", {"on": "yes"}),
+        ("maintenance", {"on": True, "duration_s": 1}),
+        ("maintenance", {"on": True, "duration_s": 10**9}),
+        ("resolve_conflict", {"keep": "both"}),
+        ("resolve_conflict", {"keep": ["mine"]}),
+        ("pair", {"message": None}),
+    ],
+)
+def test_arguments_are_checked(server: ControlServer, verb: str, arguments: dict[str, Any]) -> None:
+    answer = ask(server, verb, **arguments)
+    assert answer["ok"] is False
+    assert answer["error"]["code"] == "refused"
+
+
+def test_optional_arguments_may_be_null_where_documented(server: ControlServer) -> None:
+    assert ask(server, "preflight", settings=None)["ok"]
+    assert ask(server, "events", before=None)["ok"]
+
+
+def test_lines_are_bounded(server: ControlServer) -> None:
+    assert "too long" in raw(server, b"x" * (MAX_LINE + 100_000))["error"]["message"]
+
+
+def test_a_truncated_line_is_refused(server: ControlServer) -> None:
+    assert "cut off" in raw(server, b'{"verb": "sta', close=True)["error"]["message"]
+
+
+def test_a_slow_caller_is_cut_off(server: ControlServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(control_server, "READ_TIMEOUT_S", 0.2)
+    assert "in time" in raw(server, b'{"verb"')["error"]["message"]
+
+
+def test_a_caller_that_vanishes_harms_nothing(server: ControlServer) -> None:
+    for _ in range(20):
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+            connection.connect(str(server._path))
+    _wait_until_free(server)
+    assert client(server).call("status")
+
+
+def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
+    server: ControlServer, service: EchoDispatcher
+) -> None:
+    service.gate.clear()
+    answers: list[dict[str, Any]] = []
+    threads = [
+        threading.Thread(target=lambda: answers.append(ask(server, "pair", message="AAAA")))
+        for _ in range(control_server.MAX_RELAYED + 3)
+    ]
+    for thread in threads:
+        thread.start()
+    _wait_for(lambda: len(answers) == 3)
+    assert all("Too many messages" in answer["error"]["message"] for answer in answers)
+    operator = threading.Thread(target=lambda: answers.append(ask(server, "status")))
+    operator.start()
+    service.gate.set()
+    for thread in (*threads, operator):
+        thread.join()
+    assert sum(answer["ok"] for answer in answers) == control_server.MAX_RELAYED + 1
+
+
+def test_slow_requests_leave_room_for_others(server: ControlServer, service: EchoDispatcher) -> None:
+    """Pages that show a comparison ask again and again; while the other gateway was silent they took all places."""
+    service.gate.clear()
+    verbs = [("verified", {}), ("quarantine", {}), ("quarantine_row", {"row_id": 1}), ("peer_ports", {})] * 4
+    answers: list[dict[str, Any]] = []
+
+    def look(verb: str, arguments: dict[str, Any]) -> None:
+        answers.append(ask(server, verb, **arguments))
+
+    threads = [threading.Thread(target=look, args=each) for each in verbs]
+    for thread in threads:
+        thread.start()
+    _wait_for(lambda: len(answers) == len(verbs) - control_server.MAX_SLOW_REQUESTS)
+    assert all("are waiting" in answer["error"]["message"] for answer in answers)
+    assert server._free_slots._value >= control_server.MAX_RELAYED + 2
+    service.gate.set()
+    for thread in threads:
+        thread.join(10)
+    assert sum(answer["ok"] for answer in answers) == control_server.MAX_SLOW_REQUESTS
+
+
+def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer, service: EchoDispatcher) -> None:
+    service.gate.clear()
+    answers: list[dict[str, Any]] = []
+
+    def look() -> None:
+        answers.append(ask(server, "status"))
+
+    threads = [threading.Thread(target=look) for _ in range(control_server.MAX_CONCURRENT + 1)]
+    for thread in threads:
+        thread.start()
+    _wait_for(lambda: server._free_slots._value == 0)
+    threads[-1].join(0.1)
+    assert not answers
+    service.gate.set()
+    for thread in threads:
+        thread.join(10)
+    assert len(answers) == len(threads)
+    assert all(answer["ok"] for answer in answers)
+
+
+def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
+    server: ControlServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, seconds in (("FAST_READ_TIMEOUT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
+        monkeypatch.setattr(control_server, name, seconds)
+    with contextlib.ExitStack() as stack:
+        held = [stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) for _ in range(20)]
+        for connection in held:
+            connection.connect(str(server._path))
+            connection.sendall(b'{"verb"')
+        assert client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
+        _wait_for(lambda: len(select.select(held, [], [], 0)[0]) >= len(held) - control_server.MAX_SLOW_CALLERS)
+        answers = [json.loads(connection.recv(65536)) for connection in select.select(held, [], [], 0)[0]]
+    assert len(answers) == len(held) - control_server.MAX_SLOW_CALLERS
+    assert {answer["error"]["code"] for answer in answers} == {"refused"}
+    assert all("half-sent" in answer["error"]["message"] for answer in answers)
+    slow = server._slow_callers[os.getuid()]
+    _wait_for(lambda: slow._value == control_server.MAX_SLOW_CALLERS)
+
+
+def test_a_line_may_come_in_pieces(server: ControlServer) -> None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+        connection.settimeout(10)
+        connection.connect(str(server._path))
+        for piece in (b'{"verb"', b': "sta', b'tus"}', b"\n"):
+            time.sleep(2 * control_server.FAST_READ_TIMEOUT_S)
+            connection.sendall(piece)
+        assert json.loads(connection.recv(65536))["ok"]
+
+
+def test_rate_is_limited(rated: ControlServer) -> None:
+    bucket = rated._buckets[os.getuid(), control_server._Source.OPERATOR]
+    assert sum(bucket.take(0.0) for _ in range(500)) == 100
+    assert "Too many" in ask(rated, "status")["error"]["message"]
+    assert bucket.take(0.1)
+
+
+def test_errors_keep_their_type_and_bugs_show_no_traceback(
+    server: ControlServer, service: EchoDispatcher, caplog: pytest.LogCaptureFixture
+) -> None:
+    service.failure = ChecksFailed([Finding("key", "text", "remedy", "field")])
+    with pytest.raises(ChecksFailed) as failed:
+        client(server).call("create", settings={})
+    assert failed.value.findings[0].field == "field"
+    service.failure = ZeroDivisionError("secret detail")
+    with pytest.raises(RequestRefused) as refused:
+        client(server).call("status")
+    assert "secret" not in str(refused.value)
+    assert "secret detail" in caplog.text
+
+
+def test_a_stopping_agent_appears_as_unavailable(server: ControlServer, service: EchoDispatcher) -> None:
+    service.failure = LoopEnded("The agent is being stopped.")
+    with pytest.raises(AgentUnavailable, match="cut off"):
+        client(server).call("status")
+    service.failure = LoopSilent("The agent's heartbeat had no time.")
+    with pytest.raises(AgentUnavailable, match="no time"):
+        client(server).call("status")
+
+
+def test_findings_of_any_shape_can_be_shown() -> None:
+    """They may be the other gateway's."""
+    odd: dict[str, Any] = {"key": [1], "text": {"a": "x" * 10**4}, "field": 7, "blocking": "no", "more": 1}
+    told = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
+    error = error_from_dict(told)
+    assert isinstance(error, ChecksFailed)
+    assert len(error.message) <= MAX_WORDS
+    assert len(error.findings) == MAX_FINDINGS
+    assert error.findings[0].field.split(".") == ["7"]
+    assert len(error.findings[0].text) <= MAX_WORDS
+    assert error.findings[0].blocking is True
+    for junk in (None, 7, "abc", [7], ["abc"], {"a": 1}):
+        with pytest.raises((ValueError, ChecksFailed)):
+            result_from_dict({"ok": False, "error": {**told, "findings": junk}})
+
+
+def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: ControlServer, tmp_path: Path) -> None:
+    config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
+    second = ControlServer(config, EchoDispatcher())
+    with pytest.raises(ConfigError, match="Another agent"):
+        second.start()
+    server.stop()
+    stale = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    stale.bind(str(tmp_path / "agent.sock"))
+    stale.close()
+    second.start()
+    assert client(second).call("status")
+    second.stop()
+    assert not (tmp_path / "agent.sock").exists()
+
+
+def test_stop_ends_the_thread(tmp_path: Path) -> None:
+    config = AgentConfig(str(tmp_path), str(tmp_path / "s"), "5.3", node_name="A")
+    server = ControlServer(config, EchoDispatcher())
+    server.start()
+    server.stop()
+    assert not server._thread.is_alive()
+    server.stop()
+
+
+def _wait_until_free(server: ControlServer) -> None:
+    """One place is held for the next caller."""
+    _wait_for(lambda: server._free_slots._value == control_server.MAX_CONCURRENT - 1)
+
+
+def _wait_for(condition: Any) -> None:
+    assert within(5, condition)
+
+
+@pytest.mark.parametrize("verb", ["pair", "peer"])
+def test_a_flood_from_the_network_leaves_the_operator_his_rate(rated: ControlServer, verb: str) -> None:
+    _flood(rated, verb, "192.0.2.9")
+    for _ in range(20):
+        client(rated).call("status")
+
+
+def _flood(server: ControlServer, verb: str, address: str) -> None:
+    arguments = {"message": "", **({"address": address} if verb == "peer" else {})}
+    burst = int(control_server.BURST)
+    taken = [ask(server, verb, **arguments)["ok"] for _ in range(burst + 20)]
+    assert taken == [True] * burst + [False] * 20, "the flood itself is limited"
+
+
+@pytest.mark.parametrize("verb", ["pair", "peer"])
+def test_a_flood_from_the_network_leaves_the_other_gateway_its_rate(rated: ControlServer, verb: str) -> None:
+    _flood(rated, verb, "192.0.2.9")
+    _flood(rated, "peer", "10.9.0.2")
+
+
+def test_an_oversized_reply_is_refused(server: ControlServer, service: EchoDispatcher) -> None:
+    service.reply = {"text": "x" * MAX_LINE}
+    with pytest.raises(RequestRefused, match="too long"):
+        client(server).call("status")
+    service.reply = {"text": "x" * (MAX_LINE // 2)}
+    assert len(client(server).call("status")["text"]) == MAX_LINE // 2
+
+
+@pytest.mark.parametrize("verb", ["quarantine", "sweep"])
+def test_a_batch_is_named_as_postgresql_writes_it(verb):
+    batch = VERBS[verb].arguments["batch"]
+    assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e")
+    assert batch.fits("0f" * 16)
+    assert not batch.fits("0f-")

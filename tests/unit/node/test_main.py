@@ -1,0 +1,51 @@
+"""The agent's process: how it ends."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from flask_hsmx_cluster.agent.main import EXIT_FAILED
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from tests.unit.gateways import in_memory
+
+#: An agent whose slow half fails while its heartbeat goes on already.
+FAILS = """
+from flask_hsmx_cluster.agent import main as process
+from flask_hsmx_cluster.errors import NetworkError
+
+def start(agent, jobs):
+    agent.heartbeat.snapshot()
+    raise {error}
+
+process.schedule_jobs = start
+process.main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("error", "told"),
+    [
+        ("NetworkError('The kernel refuses.', 'Mend it.')", "agent: The kernel refuses. Mend it."),
+        ("TimeoutError('nobody answers')", "TimeoutError: nobody answers"),
+    ],
+    ids=["typed", "other"],
+)
+def test_an_agent_that_cannot_start_says_why_and_ends(error: str, told: str) -> None:
+    """It went on without a control socket, and the service manager took it for a sound one."""
+    with in_memory() as root:
+        config = root / "config.json"
+        config.write_text(AgentConfig(str(root), str(root / "agent.sock"), "5.3").to_json())
+        with config.open() as file:
+            done = subprocess.run(
+                [sys.executable, "-c", FAILS.format(error=error)],
+                capture_output=True,
+                text=True,
+                timeout=300,
+                pass_fds=[file.fileno()],
+                env={**os.environ, "HSMX_CLUSTER_CONFIG_FD": str(file.fileno())},
+            )
+    assert done.returncode == EXIT_FAILED and done.stderr.splitlines()[-1].endswith(told), done.stderr

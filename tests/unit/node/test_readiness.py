@@ -1,0 +1,285 @@
+"""One list of proofs from two whole agents: what makes it green, and who reads it."""
+
+import errno
+import json
+import os
+from dataclasses import replace
+
+import pytest
+
+from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.core.health.proofs import Proof
+from flask_hsmx_cluster.core.heartbeat.proofs import no_peer
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
+from flask_hsmx_cluster.core.node import readiness, state_disk
+from flask_hsmx_cluster.core.node.agent import Agent
+from flask_hsmx_cluster.core.node.manager import Manager
+from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.files.process import FilesProcess
+from flask_hsmx_cluster.renewal.manager import RenewalManager
+from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
+from flask_hsmx_cluster.services.process import ServicesProcess
+
+from ..gateways import World, without_real_links
+
+STALE_FILES = Sentence("The other gateway has other files.")
+
+
+class Part(Manager):
+    """A feature with the proofs that a test gives it."""
+
+    def __init__(self, gateway):
+        self.given = []
+        gateway.agent.managers.append(self)
+
+    def proofs(self):
+        return self.given
+
+
+def hear(heartbeat):
+    """Let a gateway know the other one's role, as by its heartbeats."""
+    snapshot = heartbeat.snapshot
+
+    def with_peer():
+        status = snapshot()
+        if status["peer"] is not None:
+            status["peer"] |= {"role": heartbeat.other.role, "term": 1}
+        return status
+
+    heartbeat.snapshot = with_peer
+
+
+def run_job(gateway, name):
+    return gateway.jobs()[name][1]()
+
+
+def states(gateway):
+    return {proof["key"]: proof["state"] for proof in gateway.service.status()["readiness"]["proofs"]}
+
+
+def is_ready(gateway):
+    return gateway.service.status()["readiness"]["ready"]
+
+
+@pytest.fixture
+def world(tmp_path, monkeypatch):
+    without_real_links(monkeypatch)
+    monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 0.0)
+    world = World(tmp_path, proofs=True)
+    world.form()
+    for gateway in (world.a, world.b):
+        hear(gateway.heartbeat)
+        run_job(gateway, state_disk.JOB)
+    for gateway in (world.a, world.b):
+        run_job(gateway, readiness.JOB)
+    yield world
+    world.close()
+
+
+@pytest.fixture
+def failing(world):
+    Part(world.b).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+    return world
+
+
+@pytest.mark.parametrize(
+    ("holds", "observed_at", "state"),
+    [(True, 95.0, "proven"), (False, 95.0, "failed"), (True, 60.0, "unknown"), (True, None, "unknown")],
+)
+def test_only_a_recent_success_is_proven(holds, observed_at, state):
+    assert Proof("part", "Part", holds, "Seen.", observed_at, 30).evaluate("A", 100.0).state == state
+
+
+def test_both_gateways_show_the_same_proofs(world):
+    assert states(world.a) == states(world.b) == {"report": "proven", "state_disk": "proven"}
+    assert is_ready(world.a)
+
+
+def test_a_failed_proof_of_the_peer_is_a_reason_that_can_be_translated(failing):
+    run_job(failing.a, readiness.JOB)
+    (reason,) = failing.a.service.status()["readiness"]["reasons"]
+    assert reason == f"B: {STALE_FILES}"
+    assert reason.values["fault"].key == STALE_FILES.key
+
+
+DECLARED = {
+    "Directory portal": {"files": json.dumps({"trees": [{"name": "portal", "path": "/srv/portal"}]})},
+    "Service DHCP": {"services": ServicesConfig(services=(Service("DHCP", run=("/bin/true",)),)).to_json()},
+    "Hook NAT (before_active)": {
+        "services": ServicesConfig(hooks=(Hook("NAT", "before_active", command=("/bin/true",)),)).to_json()
+    },
+}
+
+
+def declare(gateway, **changes):
+    """Give the agent the declarations of the features that such a configuration starts."""
+    config = replace(gateway.config, **changes)
+    gateway.agent.get(readiness.ReadinessManager)._config = config
+    idle = Agent(
+        config,
+        gateway.store,
+        gateway.heartbeat,
+        parts={
+            FilesProcess: FilesProcess(),
+            ServicesProcess: ServicesProcess(),
+            ServicesClient: ServicesClient(None, pytest.fail),
+        },
+        wake=pytest.fail,
+        job_status=list,
+        exit_process=pytest.fail,
+        post=pytest.fail,
+    )
+    register_features(idle)
+    Part(gateway).declarations = lambda: [part for manager in idle.managers for part in manager.declarations()]
+
+
+@pytest.mark.parametrize("part", DECLARED)
+def test_a_part_that_only_the_active_gateway_declares_is_not_green(world, part):
+    for gateway, ready in ((world.a, False), (world.b, True)):
+        declare(gateway, **DECLARED[part])
+        for reader in (world.a, world.b):
+            run_job(reader, readiness.JOB)
+            reasons = reader.service.status()["readiness"]["reasons"]
+            assert reasons == ([] if ready else [f"Only the active gateway declares these: {part}."])
+
+
+def test_an_upgrade_may_add_and_remove_parts(world):
+    declare(world.b, **DECLARED["Directory portal"])
+    run_job(world.a, readiness.JOB)
+    assert is_ready(world.a)
+    declare(world.a, firmware_version="5.2", **DECLARED["Service DHCP"])
+    run_job(world.a, readiness.JOB)
+    assert is_ready(world.a)
+
+
+def test_an_old_report_proves_nothing(world, monkeypatch):
+    world.cut = True
+    run_job(world.a, readiness.JOB)
+    assert is_ready(world.a)
+    monkeypatch.setattr(readiness, "boot_time_s", lambda: boot_time_s() + readiness.MAX_REPORT_AGE_S + 1)
+    assert states(world.a) == {"report": "unknown"}
+    assert not is_ready(world.a)
+
+
+def test_a_report_from_the_former_role_proves_nothing(world):
+    world.a.service.failover()
+    assert states(world.b) == {"report": "unknown"}
+    run_job(world.b, readiness.JOB)
+    assert is_ready(world.b)
+
+
+@pytest.mark.parametrize("asked", "AB")
+def test_a_failover_asks_anew_and_is_refused_unless_forced(failing, asked):
+    service = failing.gateways[asked].service
+    with pytest.raises(RequestRefused, match="B: The other gateway has other files"):
+        service.failover()
+    assert failing.a.heartbeat.role == "active"
+    service.failover(force=True)
+    assert failing.b.heartbeat.role == "active"
+
+
+def test_a_failover_does_not_rest_on_an_earlier_report(world):
+    world.cut = True
+    with pytest.raises(RequestRefused, match="would not work"):
+        world.a.service.failover()
+
+
+def test_a_failover_waits_for_a_proof_that_is_on_its_way(world, monkeypatch):
+    part = Part(world.b)
+    part.given = [Proof("files", "Files")]
+    monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 60.0)
+    monkeypatch.setattr(readiness.time, "sleep", lambda _seconds: part.given.clear())
+    assert world.a.service.failover()["to"] == "B"
+    assert not part.given
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_refusal_names_a_dead_peer_and_nothing_that_follows_from_it(world, monkeypatch, force):
+    Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+    monkeypatch.setattr(
+        world.a.agent.get(RenewalManager), "check_handover", lambda: pytest.fail("it would blame the renewal")
+    )
+    snapshot = world.a.heartbeat.snapshot
+    world.a.heartbeat.snapshot = lambda: snapshot() | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
+    with pytest.raises(RequestRefused, match=r"^A failover would not work now\. B is unreachable\.( Nothing|$)"):
+        world.a.service.failover(force=force)
+
+
+def test_maintenance_needs_the_proofs_only_on_the_active_gateway(failing):
+    with pytest.raises(RequestRefused, match="other files"):
+        failing.a.service.maintenance(True)
+    assert failing.a.service.maintenance(True, force=True)["on"]
+    assert failing.b.service.maintenance(True)["on"]
+
+
+def test_a_failed_proof_blocks_the_failback(world):
+    blocks = []
+    world.a.heartbeat.block_failback = blocks.append
+    world.edited("A", preferred=world.b.store.node_id)
+    run_job(world.a, "preferred gateway")
+    Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+    run_job(world.a, "preferred gateway")
+    assert blocks[0] == ""
+    assert STALE_FILES in blocks[1]
+
+
+def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
+    del failing.b.agent.rpc.handlers._declarations["proofs"]
+    run_job(failing.a, readiness.JOB)
+    (line,) = failing.a.service.status()["readiness"]["proofs"]
+    assert "reports no proofs" in line["text"]
+    assert failing.a.service.failover()["to"] == "B"
+
+
+@pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
+def test_an_unreadable_proof_report_is_not_ready(world, answer):
+    world.b.agent.rpc.handle("proofs", lambda _sender, _arguments: answer)
+    with pytest.raises(RequestRefused, match="cannot be read"):
+        world.a.service.failover()
+
+
+def test_a_read_only_state_disk_is_an_alarm_until_a_write_succeeds(world, monkeypatch):
+    def refuse(_descriptor):
+        raise OSError(errno.EROFS, os.strerror(errno.EROFS))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(state_disk.os, "fsync", refuse)
+        run_job(world.b, state_disk.JOB)
+    assert "state_disk" in [alarm["key"] for alarm in world.b.service.status()["alarms"]]
+    assert states(world.b)["state_disk"] == "failed"
+    run_job(world.b, state_disk.JOB)
+    assert "state_disk" not in [alarm["key"] for alarm in world.b.service.status()["alarms"]]
+
+
+def test_both_gateways_count_all_takeovers_across_a_restart(world):
+    for gateway in (world.a, world.b, world.b):
+        gateway.store.count_takeover()
+    for gateway in (world.a, world.b, world.a):
+        run_job(gateway, readiness.JOB)
+    assert world.b.service.status()["cluster"]["takeovers"] == 3
+    assert world.restart("A").service.status()["cluster"]["takeovers"] == 3
+    world.a.store.forget_cluster()
+    assert world.a.store.takeovers.counts() == {}
+
+
+def test_a_routing_fault_of_the_passive_gateway_fails_a_proof(world, monkeypatch):
+    fault = {"key": "routing_lan0", "severity": "warning", "text": "It does not forward.", "remedy": ""}
+    monkeypatch.setattr(world.b.heartbeat, "alarms", lambda: [fault])
+    run_job(world.a, readiness.JOB)
+    assert states(world.a)["routing"] == states(world.b)["routing"] == "failed"
+
+
+def test_a_gateway_that_dies_during_the_warm_up_is_not_called_slow(world, monkeypatch):
+    snapshot = world.a.heartbeat.snapshot()
+
+    def die():
+        dead = snapshot | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
+        monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: dead)
+        raise RequestRefused("B confirms writes too slowly.")
+
+    Part(world.a).prepare_handover = die
+    with pytest.raises(RequestRefused, match="B is unreachable") as refusal:
+        world.a.service.failover()
+    assert "when the other gateway is reachable" in refusal.value.remedy

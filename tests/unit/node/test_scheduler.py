@@ -1,0 +1,150 @@
+"""The agent's jobs: what must not wait for others does not, and each runs again."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from apscheduler.executors.pool import ThreadPoolExecutor
+
+from flask_hsmx_cluster.core.node.scheduler import THREADS, Jobs
+from flask_hsmx_cluster.core.store.sqlite import StoreError
+from tests.support.waiting import within
+
+
+@pytest.fixture
+def jobs() -> Iterator[Jobs]:
+    found = Jobs()
+    yield found
+    found.stop()
+
+
+def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
+    """Health was not looked at any more: nobody learned that the database was the one that stood still."""
+    jobs = Jobs()
+    answered = threading.Event()
+    looked = threading.Event()
+    waiting = threading.Barrier(THREADS + 1)
+
+    def wait() -> str:
+        waiting.wait(30)
+        answered.wait(60)
+        return "answered"
+
+    try:
+        for number in range(THREADS):
+            jobs.add_periodic(f"data {number}", 3600, wait)
+        waiting.wait(30)
+        jobs.add_periodic("health", 3600, lambda: looked.set() or "looked", urgent=True)
+        assert looked.wait(30)
+        assert not answered.is_set()
+    finally:
+        answered.set()
+        jobs.stop()
+
+
+class Runs:
+    """A job's work: it counts its runs, and each may do something first."""
+
+    def __init__(self, *acts: Any) -> None:
+        self.acts = list(acts)
+        self.done = threading.Semaphore(0)
+
+    def __call__(self) -> str:
+        if self.acts:
+            self.acts.pop(0)()
+        self.done.release()
+        return "done"
+
+    def next(self) -> bool:
+        """Wait for a run; return whether there was one."""
+        return self.done.acquire(timeout=10)
+
+
+def test_a_job_woken_while_it_runs_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The scheduler dropped that run, and nobody armed the job any more."""
+    run = Runs(lambda: jobs.wake("x"))
+    counted = threading.Event()
+    count = ThreadPoolExecutor._run_job_success
+
+    def count_late(*arguments: Any) -> None:
+        counted.wait(30)
+        count(*arguments)
+
+    monkeypatch.setattr(ThreadPoolExecutor, "_run_job_success", count_late)
+    jobs.add_periodic("x", 3600, run)
+    try:
+        assert run.next()
+        assert run.next()
+    finally:
+        counted.set()
+
+
+def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
+    run = Runs()
+    jobs.add_periodic("x", lambda: jobs.wake("x") or 3600.0, run)
+    assert run.next()
+    assert run.next()
+
+
+def test_a_job_whose_interval_cannot_be_read_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A renewal reads from the node store how often it is to be looked at."""
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.scheduler.FALLBACK_INTERVAL_S", 0.0)
+
+    def period_s() -> float:
+        raise StoreError("The node store cannot be used: disk I/O error")
+
+    run = Runs()
+    jobs.add_periodic("x", period_s, run)
+    assert run.next()
+    assert run.next()
+
+
+def test_a_job_that_fails_during_shutdown_is_not_logged(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
+    begun = threading.Event()
+    ended = threading.Event()
+
+    def work() -> str:
+        begun.set()
+        ended.wait(30)
+        raise OSError("the heartbeat has ended")
+
+    jobs.add_periodic("data", 3600, work)
+    assert begun.wait(30)
+    jobs.begin_shutdown()
+    ended.set()
+    assert within(30, lambda: jobs.as_dicts()[0]["took_ms"] is not None)
+    assert caplog.records == []
+
+
+def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
+    """One that is armed anew while it waits for a thread gets two."""
+    ran: list[bool] = []
+
+    def second_thread() -> None:
+        jobs._run(jobs._states["x"])
+        ran.append(run.done.acquire(blocking=False))
+
+    run = Runs(second_thread)
+    jobs.add_periodic("x", 3600, run)
+    assert run.next()
+    assert ran == [False]
+
+
+def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
+    jobs: Jobs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The heartbeat tells of the step, and a period may have to be read from a disk."""
+    asked: list[threading.Thread] = []
+    run = Runs()
+    clock = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.scheduler.datetime", clock)
+    jobs.add_periodic("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
+    monkeypatch.undo()
+    jobs.rearm()
+    assert run.next()
+    assert threading.current_thread() not in asked

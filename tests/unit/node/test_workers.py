@@ -1,0 +1,94 @@
+"""The agent's end of the replicator: what is too long harms one question, and not all that come after it."""
+
+from __future__ import annotations
+
+import json
+import socket
+import threading
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+
+from flask_hsmx_cluster.core.rpc import worker as worker_module
+from flask_hsmx_cluster.core.rpc import worker_process
+from flask_hsmx_cluster.core.rpc.worker import AgentSocket
+from flask_hsmx_cluster.errors import ClusterError, RequestRefused
+from flask_hsmx_cluster.replication.process import ReplicatorDown, ReplicatorProcess
+
+
+class Linked:
+    """A link and the far ends of its sockets; ``answer`` is what is written to the next question."""
+
+    def __init__(self) -> None:
+        self.link = ReplicatorProcess()
+        self.link._prompt, self.prompt = socket.socketpair()
+        self.link._patient, self.patient = socket.socketpair()
+        self.line = AgentSocket(self.patient.detach())
+
+    def answer_once(self, **answer: object) -> threading.Thread:
+        def serve() -> None:
+            message = self.line.read()
+            assert message is not None
+            self.line.write({"id": message["id"], "verb": message["verb"], **answer})
+
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        return thread
+
+
+@pytest.fixture
+def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[Linked]:
+    for module in (worker_process, worker_module):
+        monkeypatch.setattr(module, "LONGEST_LINE", 100_000)
+    linked = Linked()
+    yield linked
+    linked.link.stop()
+    linked.prompt.close()
+    linked.line._file.close()
+    linked.line._socket.close()
+
+
+def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked: Linked) -> None:
+    for size, fits in ((200_000, False), (10, True)):
+        thread = linked.answer_once(ok=True, result={"rows": "x" * size})
+        if fits:
+            assert linked.link.ask("quarantine") == {"rows": "x" * size}
+        else:
+            with pytest.raises(ClusterError, match="too long"):
+                linked.link.ask("quarantine")
+        thread.join()
+
+
+def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: Linked) -> None:
+    with pytest.raises(RequestRefused, match="too large"):
+        linked.link.ask("make", request="x" * 200_000)
+    thread = linked.answer_once(ok=True, result={"made": True})
+    assert linked.link.ask("make", request="x") == {"made": True}
+    thread.join()
+
+
+def test_a_broken_worker_socket_restarts_the_worker(linked: Linked) -> None:
+    def flood() -> None:
+        linked.line.read()
+        with suppress(OSError):  # nobody takes all of it
+            linked.line._socket.sendall(json.dumps({"id": 0, "rows": "x" * 500_000}).encode() * 2)
+
+    thread = threading.Thread(target=flood, daemon=True)
+    thread.start()
+    with pytest.raises(ReplicatorDown):
+        linked.link.ask("look")
+    assert linked.link._patient is None
+    assert not linked.link.alive()
+    thread.join(5)
+
+
+def test_a_worker_notices_an_agent_that_exits_with_unread_replies() -> None:
+    """The kernel then says that the connection was reset, and not that it has ended."""
+    ours, theirs = socket.socketpair()
+    line = AgentSocket(theirs.detach())
+    line.write({"event": "failed"})
+    ours.close()
+    assert line.read() is None
+    line._file.close()
+    line._socket.close()

@@ -1,0 +1,272 @@
+"""The orchestrator runs steps in order. A participant that fails or hangs blocks no other."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+from flask_hsmx_cluster import features
+from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S
+from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
+from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
+from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
+from tests.support.waiting import within
+
+
+class Recorder(Participant):
+    """A participant that notes its steps where all do."""
+
+    def __init__(self, name: str, steps: list[str]) -> None:
+        self.name = name
+        self.steps = steps
+
+    def before_active(self) -> None:
+        self.steps.append(f"{self.name} before active")
+
+    def after_active(self) -> None:
+        self.steps.append(f"{self.name} active")
+
+    def before_passive(self) -> None:
+        self.steps.append(f"{self.name} before passive")
+
+    def after_passive(self) -> None:
+        self.steps.append(f"{self.name} passive")
+
+
+class ExclusiveRecorder(Recorder):
+    exclusive = True
+
+
+def test_exclusive_participant_starts_in_order_and_stops_first() -> None:
+    steps: list[str] = []
+    reached = threading.Event()
+    orchestrator = Orchestrator(
+        [ExclusiveRecorder("line", steps), Recorder("dhcp", steps)], lambda *_: None, lambda *_: reached.set()
+    )
+    assert reached.wait(60)
+    for turn, stage in enumerate((Stage.ACTIVE, Stage.BEFORE_PASSIVE), 1):
+        steps.clear()
+        reached.clear()
+        orchestrator.request_stage(stage, turn)
+        assert reached.wait(60)
+        if stage is Stage.ACTIVE:
+            assert steps == ["line before active", "dhcp before active", "line active", "dhcp active"]
+    assert steps == ["line before passive", "dhcp before passive"]
+
+
+def test_participants_of_all_features_have_a_fixed_order() -> None:
+    modules = features.load("participant")
+    participants = [participant for module in modules for participant in module.create_participants(Transition())]
+    names_by_order = {participant.order: participant.name for participant in participants}
+    expected = ["pppoe", "conntrack", "passive_internet", "files", "services", "hooks", "checks", "guest_checks"]
+    assert [name for _order, name in sorted(names_by_order.items())] == expected
+
+
+def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
+    """What is killed only after the role was passed on may meet the other gateway's."""
+    assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
+
+
+class LoggingParticipant:
+    """A participant that writes down its steps, and hangs in some until it is stopped."""
+
+    exclusive = False
+
+    def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
+        self.name = name
+        self.log = log
+        self.hangs = hangs
+        self.fails = fails
+        self.freed = threading.Event()
+
+    def configure(self, setup: Any) -> None:
+        self.log.append(f"{self.name} configure {setup}")
+
+    def __getattr__(self, step: str) -> Callable[[], None]:
+        if step not in list(Stage):
+            raise AttributeError(step)
+
+        def work() -> None:
+            self.log.append(f"{self.name} {step}")
+            if step == self.hangs:
+                self.freed.wait(60)
+            if step == self.fails:
+                raise ClusterError("No.", "Do.")
+
+        return work
+
+    def stop_now(self) -> None:
+        self.log.append(f"{self.name} stop_now")
+        self.freed.set()
+
+    def tick(self, now_s: float) -> None:
+        pass
+
+    def status(self) -> dict[str, Any]:
+        return {}
+
+
+def start_orchestrator(
+    *loggers: LoggingParticipant,
+) -> tuple[Orchestrator, list[tuple[str, str]], list[tuple[Stage, int]]]:
+    failed: list[tuple[str, str]] = []
+    reached: list[tuple[Stage, int]] = []
+    participants: list[Any] = list(loggers)
+    orchestrator = Orchestrator(
+        participants,
+        lambda name, step, _error: failed.append((name, step)),
+        lambda *arguments: reached.append(arguments),
+    )
+    assert within(10, lambda: reached == [(Stage.PASSIVE, 0)])
+    reached.clear()
+    loggers[0].log.clear()
+    return orchestrator, failed, reached
+
+
+def test_participants_become_active_in_their_order_and_passive_the_other_way_round() -> None:
+    log: list[str] = []
+    orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log), LoggingParticipant("y", log))
+    for turn, stage in enumerate((Stage.BEFORE_ACTIVE, Stage.ACTIVE, Stage.BEFORE_PASSIVE, Stage.PASSIVE), 1):
+        orchestrator.request_stage(stage, turn)
+        orchestrator.request_stage(stage, turn)
+        assert within(10, lambda stage=stage, turn=turn: (stage, turn) in reached)
+    assert log[:6] == [
+        "x before_active",
+        "y before_active",
+        "x after_active",
+        "y after_active",
+        "y before_passive",
+        "x before_passive",
+    ]
+    assert sorted(log[6:]) == ["x after_passive", "y after_passive"], "at the same time"
+
+
+def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> None:
+    log: list[str] = []
+    hangs = LoggingParticipant("hangs", log, hangs="before_active")
+    orchestrator, failed, reached = start_orchestrator(
+        hangs, LoggingParticipant("fails", log, fails="before_active"), LoggingParticipant("good", log)
+    )
+    orchestrator.request_stage(Stage.BEFORE_ACTIVE, 1)
+    assert within(10, lambda: (Stage.BEFORE_ACTIVE, 1) in reached)
+    assert ("hangs", "before_active") in failed
+    assert within(10, lambda: ("fails", "before_active") in failed and "good before_active" in log)
+    orchestrator.request_stage(Stage.PASSIVE, 2)
+    assert within(10, lambda: (Stage.PASSIVE, 2) in reached)
+    assert "hangs stop_now" in log
+    assert log.index("hangs stop_now") < log.index("hangs after_passive")
+
+
+def test_queued_steps_are_skipped_after_the_role_is_lost() -> None:
+    log: list[str] = []
+    hangs = LoggingParticipant("hangs", log, hangs="before_active")
+    hangs.stop_now = lambda: log.append("stop_now")  # type: ignore[method-assign] # of no use
+    orchestrator, _failed, reached = start_orchestrator(hangs)
+    orchestrator.request_stage(Stage.BEFORE_ACTIVE, 1)
+    assert within(10, lambda: (Stage.BEFORE_ACTIVE, 1) in reached)
+    orchestrator.request_stage(Stage.ACTIVE, 2)
+    time.sleep(0.05)
+    orchestrator.request_stage(Stage.PASSIVE, 3)
+    assert within(10, lambda: "stop_now" in log)
+    hangs.freed.set()
+    assert within(10, lambda: (Stage.PASSIVE, 3) in reached)
+    assert "hangs after_active" not in log
+    assert "hangs after_passive" in log
+
+
+def test_participants_restart_on_request_after_an_emergency_stop() -> None:
+    log: list[str] = []
+    orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log))
+    assert not orchestrator.stop_now(), "nothing runs"
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
+    assert orchestrator.stop_now()
+    assert within(10, lambda: "x after_passive" in log and "x stop_now" in log)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: log.count("x after_active") == 2)
+
+
+def test_request_right_after_an_emergency_stop_restarts_participants() -> None:
+    """The agent speaks again before the conductor has come to know that everything was stopped."""
+    log: list[str] = []
+    x = LoggingParticipant("x", log, hangs="after_active")
+    orchestrator, _failed, reached = start_orchestrator(x)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: "x after_active" in log)
+    with orchestrator._changed:  # which keeps the conductor from seeing what is between the two
+        assert orchestrator.stop_now()
+        orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
+    assert log.count("x after_active") == 2
+
+
+def test_second_emergency_stop_waits_for_the_first() -> None:
+    log: list[str] = []
+    slow = LoggingParticipant("slow", log)
+    stopping = threading.Event()
+    goes_on = threading.Event()
+
+    def stop_now() -> None:
+        stopping.set()
+        goes_on.wait(60)
+        log.append("stopped")
+
+    slow.stop_now = stop_now  # type: ignore[method-assign]
+    orchestrator, _failed, reached = start_orchestrator(slow)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
+    first = threading.Thread(target=orchestrator.stop_now)
+    first.start()
+    assert stopping.wait(60)
+    threading.Timer(0.05, goes_on.set).start()
+    assert not orchestrator.stop_now()
+    assert "stopped" in log
+    first.join()
+    with orchestrator._stopping:  # as a signal finds it, on the thread that stops everything
+        assert not orchestrator.stop_now()
+
+
+def test_hanging_hook_blocks_neither_service_stops_nor_ticks() -> None:
+    log: list[str] = []
+    service = LoggingParticipant("service", log)
+    hook = LoggingParticipant("hook", log, hangs="after_passive")
+    hook.stop_now = lambda: None  # type: ignore[method-assign]
+    looked = threading.Semaphore(0)
+    service.tick = lambda now_s: looked.release()  # type: ignore[method-assign]
+    hook.freed.set()
+    orchestrator, _failed, reached = start_orchestrator(service, hook)
+    hook.freed.clear()
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
+    log.clear()
+    orchestrator.request_stage(Stage.PASSIVE, 2)
+    assert within(10, lambda: "service after_passive" in log and "hook after_passive" in log)
+    while looked.acquire(blocking=False):
+        pass
+    assert looked.acquire(timeout=10)
+    assert (Stage.PASSIVE, 2) not in reached
+    hook.freed.set()
+
+
+def test_a_stop_that_runs_late_does_not_end_what_the_next_term_has_started() -> None:
+    steps: list[str] = []
+    may_stop = threading.Event()
+
+    class Starved(Recorder):
+        def stop_now(self) -> None:
+            may_stop.wait(60)
+            steps.append("stopped")
+
+    orchestrator = Orchestrator([Starved("dhcp", steps)], lambda *_: None, lambda *_: None)
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    assert within(2, lambda: "dhcp active" in steps)
+    steps.clear()
+    assert orchestrator.stop_now()
+    orchestrator.request_stage(Stage.ACTIVE, 1)
+    time.sleep(0.2)
+    may_stop.set()
+    assert within(2, lambda: {"stopped", "dhcp active"} <= set(steps))
+    assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]

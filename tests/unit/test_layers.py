@@ -1,0 +1,71 @@
+"""Imports point down only: assembly, then features, then the core. Imports inside functions count, too."""
+
+import graphlib
+import re
+from collections import defaultdict
+
+import pytest
+
+from flask_hsmx_cluster.features import FEATURES
+from tests.support.imports import MODULES, PACKAGE, imports_of
+
+#: The folders of the core, from the lowest to the highest.
+CORE = ("i18n", "linux", "decision", "settings", "rpc", "health", "store", "heartbeat", "node", "web", "cli")
+#: Public modules that every layer may import.
+GROUND = ("errors", "models", "signals", "version")
+#: A feature may have parts that are listed as features of their own, such as ``replication.quarantine``.
+FEATURE_FOLDERS = tuple(dict.fromkeys(feature.partition(".")[0] for feature in FEATURES))
+IMPORTS = sorted(
+    (module, imported) for module in MODULES for imported in imports_of(module, lazy=True) if imported in MODULES
+)
+
+
+def folder_of(module):
+    return module.partition(".")[0]
+
+
+def is_core(module):
+    return folder_of(module) in ("core", *GROUND)
+
+
+def is_feature(module):
+    """A program that ``python -m`` starts is assembly: it may load the other features' parts."""
+    is_program = module.endswith(".__main__") or module == "network.announce"
+    return folder_of(module) in FEATURE_FOLDERS and not is_program
+
+
+def test_the_core_imports_no_feature_and_no_assembly():
+    assert [pair for pair in IMPORTS if is_core(pair[0]) and not is_core(pair[1])] == []
+
+
+def test_a_folder_of_the_core_imports_only_those_below_it():
+    assert {path.parent.name for path in PACKAGE.glob("core/*/__init__.py")} == set(CORE)
+    floors = {module: CORE.index(module.split(".")[1]) for module in MODULES if re.match(r"core\.\w+\.", module)}
+    assert [(a, b) for a, b in IMPORTS if a in floors and floors.get(b, 0) > floors[a]] == []
+
+
+def test_a_feature_imports_only_the_core_and_the_features_before_it():
+    for module, imported in IMPORTS:
+        if is_feature(module) and not is_core(imported):
+            allowed = FEATURE_FOLDERS[: FEATURE_FOLDERS.index(folder_of(module)) + 1]
+            assert folder_of(imported) in allowed, f"{module} imports {imported}"
+
+
+def test_no_folders_import_each_other():
+    """At every depth, folders that lie side by side form no cycle."""
+    graph = defaultdict(set)
+    for module, imported in IMPORTS:
+        source = module.split(".")[:-1]
+        target = imported.split(".")[:-1]
+        depth = next(
+            (depth for depth, pair in enumerate(zip(source, target, strict=False), 1) if len(set(pair)) > 1), 0
+        )
+        if depth:
+            graph["/".join(source[:depth])].add("/".join(target[:depth]))
+    assert {"replication", "replication/quarantine", "core/node"} <= graph.keys()
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the folders
+
+
+@pytest.mark.parametrize("feature", ["rehearsal"])
+def test_a_feature_that_nothing_builds_on_is_imported_by_nothing(feature):
+    assert [pair for pair in IMPORTS if folder_of(pair[1]) == feature != folder_of(pair[0])] == []

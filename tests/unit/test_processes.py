@@ -1,0 +1,88 @@
+"""A file's name says in which process it runs, and each process loads only what belongs there."""
+
+import graphlib
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.imports import MODULES, PACKAGE, imports_of
+
+NAME = PACKAGE.name
+#: The names of files and folders that belong to one process.
+PROCESSES = {
+    "web app": {"web", "cli", "forms", "edit", "text", "extension"},
+    "agent": {"agent", "heartbeat", "node", "store", "manager"},
+    "worker": {"worker", "__main__"},
+}
+PURE = {"__future__", "collections", "dataclasses", "enum", "functools", "typing"}
+
+
+GRAPH = {module: set(imports_of(module)) for module in MODULES}
+
+
+def loads(module):
+    loaded = [module]
+    for name in loaded:
+        loaded += GRAPH.get(name, set()).difference(loaded)
+    return set(loaded)
+
+
+def process_of(module):
+    if module in ("core.rpc.worker", "core.node.api") or module.endswith("__init__"):  # both ends use these
+        return None
+    return next((process for process, names in PROCESSES.items() if names & set(module.split("."))), None)
+
+
+@pytest.mark.parametrize(
+    ("process", "libraries"),
+    [("web app", {"<psycopg>", "<pyroute2>"}), ("agent", {"<flask>", "<psycopg>", "<ssl>"}), ("worker", {"<flask>"})],
+)
+def test_a_process_loads_no_file_of_another_process(process, libraries):
+    modules = [module for module in MODULES if process_of(module) == process]
+    assert modules
+    for module in modules:
+        assert not {name for name in loads(module) if process_of(name) not in (None, process)}, module
+        assert not loads(module) & libraries, module
+
+
+def test_config_and_rules_can_be_loaded_everywhere():
+    for module in (module for module in MODULES if module.endswith((".config", ".rules"))):
+        assert not {name for name in loads(module) if process_of(name)}, module
+        assert not loads(module) & {"<flask>", "<psycopg>", "<ssl>"}, module
+
+
+def test_there_is_no_import_cycle():
+    assert set(graphlib.TopologicalSorter(GRAPH).static_order()) >= set(MODULES)
+
+
+def test_the_decision_core_knows_nothing_of_the_world():
+    for module in (module for module in MODULES if module.startswith("core.decision.")):
+        for name in imports_of(module, lazy=True):
+            assert name.startswith(("core.decision.", "core.i18n.sentence")) or name.strip("<>") in PURE, (
+                f"{module} imports {name}"
+            )
+
+
+def test_scapy_is_imported_in_one_module():
+    assert [module for module in MODULES if "<scapy>" in imports_of(module, lazy=True)] == ["linux.frames"]
+
+
+def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():
+    code = (
+        f"import sys, {NAME}.agent.main; "
+        "print([name for name in ('flask', 'scapy', 'psycopg', 'pyroute2.ndb') if name in sys.modules])"
+    )
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == "[]"
+
+
+def test_a_web_worker_loads_neither_the_node_store_nor_the_command_line():
+    """They would cost each worker 5 MB for SQLAlchemy's ORM, which the host may not use, and 2.6 MB."""
+    code = (
+        f"import sys, flask, {NAME}; app = flask.Flask('host'); app.config['HSMX_CLUSTER_FIRMWARE_VERSION'] = '1'; "
+        f"{NAME}.HSMXCluster(app, allow_unprotected=True); print(*sys.modules)"
+    )
+    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
+    assert f"{NAME}.web.blueprint" in loaded
+    assert not {f"{NAME}.models", "sqlalchemy.orm", f"{NAME}.cli"} & set(loaded)

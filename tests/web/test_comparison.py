@@ -1,0 +1,151 @@
+"""The page that compares the data, and the page that replaces a dead gateway."""
+
+from __future__ import annotations
+
+from html import unescape
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.errors import PeerUnavailable
+from flask_hsmx_cluster.membership.text import plan_replace
+from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
+
+from .conftest import PREFIX
+from .fake_agent import CODE, FakeAgent, compared, comparing, data_status, peer_status
+
+PAGE = PREFIX + "/verify"
+
+
+def get_page(client: Any, path: str = PAGE) -> str:
+    answer = client.get(path)
+    assert answer.status_code == 200
+    return unescape(answer.text)
+
+
+def test_comparison_starts_on_request(client: Any, formed: FakeAgent) -> None:
+    formed.data = data_status()
+    assert "has not been compared since" in get_page(client)
+    assert "Compare now" in get_page(client)
+    assert client.post(PAGE).status_code == 303
+    page = get_page(client)
+    assert "Starting." in page
+    assert "data-running" in page
+    assert '<meta http-equiv="refresh" content="3">' in page
+
+
+def test_comparison_page_shows_the_progress(client: Any, formed: FakeAgent) -> None:
+    formed.verified = comparing()
+    for path in (PAGE, PAGE + "/progress"):
+        page = get_page(client, path)
+        assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows in total. About 2 s left." in page
+        assert 'value="280000" max="360100"' in page
+        assert "data-running" in page
+    assert "left" not in describe_comparison_progress(comparing(left_s=None)).text
+
+
+def test_equal_data_is_reported(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared()
+    page = get_page(client)
+    assert "Both gateways have the same data." in page
+    assert "in 12 s." in page
+    assert "hsmx_cluster" not in page
+    assert "refresh" not in page
+    assert "data-running" not in page
+
+
+def test_differences_are_named(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared("public.voucher", "hsmx_cluster.incarnation")
+    page = get_page(client)
+    assert "The data of the two gateways differs." in page
+    assert "2 rows differ" in page
+    assert "<code>8841</code>" in page
+    assert "hsmx_cluster.incarnation" in page, "the cluster's own tables are named if they differ"
+
+
+def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared()
+    formed.verified["result"]["equal"] = False
+    formed.verified["result"]["tables"][0] |= {"equal": False, "problem": "It is locked."}
+    page = get_page(client)
+    assert "Could not tell: no difference was found" in page
+    assert "could not tell: It is locked." in page
+    assert "/verify/repair" not in page
+
+
+def test_a_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared("public.voucher")
+    assert "/verify/repair" in get_page(client)
+    assert client.post(PAGE + "/repair").status_code == 303
+    assert "Replacing the rows that differ." in get_page(client)
+    formed.verified = {**compared(), "repaired": {"tables": ["voucher"], "quarantined": 2}}
+    page = get_page(client)
+    assert "Repaired from the active gateway: voucher. Changes moved to quarantine: 2." in page
+    assert "/verify/repair" not in page
+
+
+def test_a_difference_from_before_a_restart_can_be_repaired(client: Any, formed: FakeAgent) -> None:
+    formed.verified |= {"differing_tables": ["voucher"]}
+    page = get_page(client)
+    assert "different rows in these tables: voucher." in page
+    assert "/verify/repair" in page
+
+
+def test_failed_comparison_and_unreachable_gateway_are_reported(client: Any, formed: FakeAgent) -> None:
+    formed.verified = {**compared(), "result": None, "error": "The connection is gone."}
+    assert "The last comparison failed: The connection is gone." in get_page(client)
+    formed.refusals["verified"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+    assert "The other gateway does not answer." in get_page(client)
+    assert "Compare now" in get_page(client)
+
+
+def test_table_names_and_keys_are_escaped(client: Any, formed: FakeAgent) -> None:
+    formed.verified = compared("public.voucher")
+    formed.verified["result"]["tables"][2] |= {"table": "<script>x", "differing": [["<script>y"], []]}
+    assert "<script>x" not in client.get(PAGE).text
+    assert "<script>y" not in client.get(PAGE).text
+
+
+# ---- replacing ----
+
+
+@pytest.fixture
+def peer_silent(formed: FakeAgent) -> FakeAgent:
+    """The other gateway is not heard."""
+    formed.peer = {**peer_status(), "role": "unknown"}
+    return formed
+
+
+def test_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeAgent) -> None:
+    assert "/replace" not in get_page(client, PREFIX + "/")
+    formed.peer = {**peer_status(), "role": "unknown"}
+    assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
+
+
+def test_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
+    page = get_page(client, PREFIX + "/replace")
+    for line in plan_replace(peer_silent.verb_status()):
+        assert line in page
+    answer = client.post(PREFIX + "/replace")
+    assert answer.status_code == 422
+    assert "Tick this if the other gateway will not come back." in answer.text
+    assert ("replace", {}) not in peer_silent.calls
+
+
+def test_replacement_shows_the_pairing_code(client: Any, peer_silent: FakeAgent) -> None:
+    answer = client.post(PREFIX + "/replace", data={"sure": "y"})
+    assert answer.status_code == 200
+    assert CODE in answer.text
+    assert answer.headers["Cache-Control"] == "no-store"
+
+
+def test_replacement_is_refused_while_the_peer_is_alive(client: Any, formed: FakeAgent) -> None:
+    assert "cannot be replaced now" in get_page(client, PREFIX + "/replace")
+    answer = client.post(PREFIX + "/replace", data={"sure": "y"})
+    assert answer.status_code == 409
+    assert "is not dead" in answer.text
+
+
+def test_without_another_gateway_there_is_nothing_to_replace(client: Any, formed: FakeAgent) -> None:
+    formed.form(paired=False)
+    assert "There is no other gateway to replace." in get_page(client, PREFIX + "/replace")
