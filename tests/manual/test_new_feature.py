@@ -1,0 +1,56 @@
+"""The guide's example of a feature works as written: one folder, and one line in the list of features."""
+
+import json
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from .pages import PACKAGE, REPOSITORY, blocks
+
+#: Runs an agent behind its control socket, and uses the feature as an operator does.
+OPERATOR = """
+import json, flask, flask_hsmx_cluster
+from flask_hsmx_cluster.core.node.control_server import ControlServer
+from tests.unit.gateways import World, in_memory
+
+with in_memory() as root:
+    gateway = World(root).a
+    ControlServer(gateway.config, gateway.agent.control).start()
+    app = flask.Flask("firmware")
+    app.config.update(HSMX_CLUSTER_STATE_DIR=gateway.config.state_dir, HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
+    flask_hsmx_cluster.HSMXCluster(app, allow_unprotected=True)
+    client = app.test_client()
+    refused = client.post("/network/cluster/api/ups/charge", json={"percent": 101}, headers={"X-HSMX-Cluster": "1"})
+    print(json.dumps({
+        "refusal": refused.json["error"]["message"],
+        "command": app.test_cli_runner().invoke(args=["cluster", "ups", "7"]).output,
+        "status": client.get("/network/cluster/api/status").json,
+        "openapi": client.get("/network/cluster/api/openapi.json").json,
+    }))
+"""
+
+
+@pytest.mark.slow
+def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path):
+    package = shutil.copytree(PACKAGE, tmp_path / PACKAGE.name)
+    (package / "ups").mkdir()
+    (package / "ups" / "__init__.py").touch()
+    for block in blocks("python"):
+        if block.text.startswith("# ups/"):
+            (package / block.text.split()[1]).write_text(block.text)
+    features = package / "features.py"
+    features.write_text(features.read_text().replace('    "status",\n', '    "ups",\n    "status",\n'))
+
+    environment = {"PYTHONPATH": f"{tmp_path}:{REPOSITORY}"}
+    process = subprocess.run([sys.executable, "-c", OPERATOR], cwd=tmp_path, env=environment, capture_output=True)
+    assert process.returncode == 0, process.stderr.decode()
+    result = json.loads(process.stdout)
+
+    assert result["refusal"] == "The argument percent of ups_charge is not acceptable."
+    assert result["command"] == "The UPS is at 7 %.\n"
+    assert result["status"]["ups"] == {"percent": 7}
+    assert [alarm["key"] for alarm in result["status"]["alarms"]] == ["ups"]
+    assert "/ups/charge" in result["openapi"]["paths"]
+    assert "ups" in result["openapi"]["components"]["schemas"]["Status"]["properties"]
