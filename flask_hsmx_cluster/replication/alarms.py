@@ -37,7 +37,7 @@ MISSING_WORKER_DELAY_S = 3.0
 RECOVERY_DELAY_S = 3.0
 #: How often the cause of a stalled apply worker is checked, s.
 DIAGNOSIS_INTERVAL_S = 3.0
-#: The peer's alarms that already say why a stream is behind.
+#: The peer's alarms that already explain why a stream lags.
 _CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
 _AFTER_UPGRADE = Sentence(
     "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
@@ -58,8 +58,8 @@ class ApplyWorkerMonitor:
         self.stopped = False
 
     @property
-    def failing(self) -> bool:
-        """Whether there are errors; else the worker is gone."""
+    def has_errors(self) -> bool:
+        """Whether the stalled apply worker reports errors. If not, the worker is missing."""
         return self._error_increases > 0
 
     def observe(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
@@ -150,7 +150,7 @@ class ReplicationAlarms:
     def observe_report(self, current: DatabaseReport, role: str, peer_role: str) -> None:
         """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
         now = boot_time_s()
-        outdated = _outdates_checks(self._report, current)
+        outdated = _needs_immediate_check(self._report, current)
         self._report = current
         self._streams.update(current, role, peer_role)
         following = current["following"]
@@ -162,7 +162,8 @@ class ReplicationAlarms:
             self._follow_failure = _FollowFailure(following["error"], following.get("remedy", ""), since)
         elif not under_way:
             self._follow_failure = None
-        if not (under_way and self._apply_monitor.stopped):  # an attempt to get past the change does not end the alarm
+        # A resync attempt does not clear the alarm of a stalled apply worker.
+        if not (under_way and self._apply_monitor.stopped):
             self._apply_monitor.observe(
                 current["streams"], now, role == "passive" and peer_role == "active" and not under_way
             )
@@ -177,7 +178,7 @@ class ReplicationAlarms:
         self._scope_alarm = (
             None
             if mismatch is None
-            else Alarm("scopes_differ", "critical", mismatch.text, joined([self._upgrade_advice(), _AFTER_UPGRADE]))
+            else Alarm("scopes_differ", "critical", mismatch.text, joined([self._advise_upgrade(), _AFTER_UPGRADE]))
         )
         self.set_peer_alarms(info["alarms"])
 
@@ -195,7 +196,7 @@ class ReplicationAlarms:
         ]
 
     def clear_peer_alarms(self, gone: bool = False) -> None:
-        """Drop the alarms of an unreachable peer, which may be over. Its scope stays valid.
+        """Drop the alarms of an unreachable peer, which may be outdated. Its scope stays valid.
 
         :param gone: it has left the cluster.
         """
@@ -217,10 +218,10 @@ class ReplicationAlarms:
         self.registry.update(self._current_alarms(lasting), now)
 
     def proofs(self) -> Iterator[Proof]:
-        """Yield what was last observed of the change streams."""
+        """Yield the readiness proofs of the change streams, from the last report."""
         return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
-    def own_alarms(self) -> list[PeerAlarm]:
+    def list_alarms_for_peer(self) -> list[PeerAlarm]:
         """Return the alarms to send to the peer: those that it cannot detect itself."""
         alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
         return [
@@ -229,7 +230,7 @@ class ReplicationAlarms:
         ]
 
     def forget(self) -> None:
-        """This gateway has left its cluster."""
+        """Reset the alarm state, because this gateway has left its cluster."""
         self._report = {}
         self._follow_failure = None
         self._streams = StreamHealth()
@@ -239,7 +240,7 @@ class ReplicationAlarms:
     def _current_alarms(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
         own, peer = self._gateway_names()
         yield from _group_into_alarms(
-            [finding.as_dict() for finding in disk_space.check(self._report.get("directory", ""))], own
+            [finding.as_dict() for finding in disk_space.check_free_space(self._report.get("directory", ""))], own
         )
         if problem:
             yield Alarm(
@@ -251,7 +252,8 @@ class ReplicationAlarms:
             return
         role = self._cluster.role()
         checked = self._report["checks"]["findings"] if "checks" in self._report else []
-        findings = [finding for finding in checked if finding["key"] != "database_disk"]  # that was just read anew
+        # The disk was just checked separately.
+        findings = [finding for finding in checked if finding["key"] != "database_disk"]
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._follow_failure is not None and boot_time_s() - self._follow_failure.since >= FOLLOW_ALARM_DELAY_S:
             yield Alarm(
@@ -267,7 +269,7 @@ class ReplicationAlarms:
                 or Sentence("The gateway retries automatically. Check that PostgreSQL is running on both gateways."),
             )
         if self._apply_monitor.stopped:
-            yield self._apply_stopped_alarm(own, peer, findings)
+            yield self._build_apply_stopped_alarm(own, peer, findings)
         yield from self._streams.lock_alarms(own, peer)
         if not any(alarm.key.startswith(_CAUSES_OF_LAG) for alarm in self._peer_alarms):
             yield from self._streams.lag_alarms(own, peer)
@@ -279,9 +281,9 @@ class ReplicationAlarms:
         yield from self._scope_alarms()
         yield from self._peer_alarms
 
-    def _apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
+    def _build_apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
-        if not self._apply_monitor.failing:
+        if not self._apply_monitor.has_errors:
             return Alarm(
                 "apply_stopped",
                 "critical",
@@ -325,7 +327,7 @@ class ReplicationAlarms:
         peer = self._cluster.peer()
         return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
-    def _upgrade_advice(self) -> str:
+    def _advise_upgrade(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
         own_name, peer_name = self._gateway_names()
         peer_info = self._store.peer()
@@ -348,15 +350,15 @@ class ReplicationAlarms:
         )
 
 
-def _outdates_checks(before: DatabaseReport, now: DatabaseReport) -> bool:
+def _needs_immediate_check(before: DatabaseReport, now: DatabaseReport) -> bool:
     """Return whether something has happened between two reports that should not wait for the next periodic check."""
-    if _has_compared(now) and not _has_compared(before):
+    if _has_resync_compared_tables(now) and not _has_resync_compared_tables(before):
         return True  # a subscription may have lost a table while the publication lacked it
     digests = {report["outgoing"]["tables_digest"] for report in (before, now) if "outgoing" in report}
     return len(digests) > 1
 
 
-def _has_compared(report: DatabaseReport) -> bool:
+def _has_resync_compared_tables(report: DatabaseReport) -> bool:
     """Return whether the last resync has finished, and compared tables."""
     rejoined = report.get("following", {}).get("rejoined")
     return rejoined is not None and "compare" in rejoined["ways"].values()
@@ -371,7 +373,7 @@ def _group_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]
         more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
         severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
         text = same[0]["text"]
-        if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows it too
+        if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows this alarm too
             text = joined([own, text], ": ")
         yield Alarm(key, severity, joined([text, more]), same[0]["remedy"])
 

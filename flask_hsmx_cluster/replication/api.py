@@ -27,15 +27,15 @@ COVERAGE_TOPIC = Topic(
 )
 
 # -- the comparison of both databases -------------------------------------------------------------------------
-# The other gateway may have compared, so these types are checked, and accept what earlier versions report.
+# A comparison result may come from the peer, so these types are validated. They accept what earlier versions report.
 
-#: Who waits for a comparison, by rank. Nobody waits for a scheduled one.
+#: The comparison modes, by priority. A scheduled comparison has the lowest, because nobody waits for it.
 ComparisonMode = Literal["scheduled", "requested", "repair"]
 
 
 @keeps_unknown_keys
 class ComparisonProgress(TypedDict):
-    """See :class:`.VerifyProgress`."""
+    """The progress of a data comparison as JSON; see :class:`.VerifyProgress`."""
 
     table: str
     tables_done: int
@@ -50,7 +50,7 @@ class ComparisonProgress(TypedDict):
 
 @keeps_unknown_keys
 class TableComparison(TypedDict):
-    """``differing`` has the first keys of the ``differing_rows``. See :class:`.TableResult`."""
+    """The comparison result of one table; see :class:`.TableResult`. ``differing`` has the first differing keys."""
 
     table: str
     rows: int
@@ -102,7 +102,7 @@ class Comparison(TypedDict):
 
 
 class SubscriptionStatus(TypedDict):
-    """See :class:`.subscriptions.Stream`."""
+    """The state of one subscription as JSON; see :class:`.SubscriptionState`."""
 
     name: str
     enabled: bool
@@ -116,7 +116,7 @@ class SubscriptionStatus(TypedDict):
 
 
 class ResyncSummary(TypedDict):
-    """See :class:`.rejoin.RejoinResult`."""
+    """The result of a resync as JSON; see :class:`.rejoin.RejoinResult`."""
 
     ways: dict[str, str]
     reasons: list[str]
@@ -145,7 +145,7 @@ class FollowStatus(TypedDict, total=False):
 
 
 class DeliveryStatus(TypedDict):
-    """See :class:`.Delivery`."""
+    """The delivery state of one outgoing stream as JSON; see :class:`.StreamDelivery`."""
 
     subscription: str
     has_slot: bool
@@ -156,7 +156,7 @@ class DeliveryStatus(TypedDict):
 
 
 class OutgoingStatus(TypedDict):
-    """See :class:`.StreamReport`."""
+    """The state of the outgoing streams as JSON; see :class:`.StreamReport`."""
 
     observed_at: float
     writable: bool
@@ -253,7 +253,7 @@ class GetDataStatus(WebRequest[DataStatus | None], name="data", rest="GET data")
 
 
 class FieldCoverageJson(TypedDict):
-    """See :class:`.FieldCoverage`."""
+    """The replication scope of one column as JSON; see :class:`.FieldCoverage`."""
 
     name: str
     type: str
@@ -263,7 +263,7 @@ class FieldCoverageJson(TypedDict):
 
 
 class TableCoverageJson(TypedDict):
-    """See :class:`.TableCoverage`."""
+    """The replication scope of one table as JSON; see :class:`.TableCoverage`."""
 
     name: str
     kind: str
@@ -286,7 +286,7 @@ class GetCoverage(WebRequest[CoverageJson], name="coverage", rest="GET data/cove
 
 
 class ExpandedScope(TypedDict):
-    """``scope`` is the text of :meth:`.Scope.to_json`."""
+    """A scope whose patterns are expanded to tables. ``scope`` is the text of :meth:`.Scope.to_json`."""
 
     scope: str
 

@@ -59,7 +59,7 @@ def prepare(dsn: str | None, listen: tuple[str, ...], credentials: Path | None, 
 
     Run this once on each gateway. It lists the changes that it makes.
     """
-    from . import commands  # it loads the database's driver
+    from . import commands  # imported late, because it loads the database driver
 
     config = state().agent_config()
     if check:

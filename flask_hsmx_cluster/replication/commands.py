@@ -50,12 +50,12 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
     """Undo :func:`prepare`.
 
     :param force: proceed even if the database belongs to a cluster, which ends its membership.
-    :raises RequestRefused: it belongs to a cluster, and ``force`` is not set.
+    :raises RequestRefused: the database belongs to a cluster, and ``force`` is not set.
     """
     with nullcontext() if dsn else _as_superuser():
-        dsn = dsn or local_dsn(url)
+        dsn = dsn or build_local_dsn(url)
         with closing(connect(dsn, "flask cluster database")) as connection:
-            if node_id := schema.node_id(connection):
+            if node_id := schema.read_node_id(connection):
                 if not force:
                     raise RequestRefused(
                         "This gateway's database still belongs to a cluster.",
@@ -83,10 +83,10 @@ def _connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
     if dsn is not None:
         return connect(dsn, "flask cluster database")
     with _as_superuser():
-        return connect(local_dsn(url), "flask cluster database")
+        return connect(build_local_dsn(url), "flask cluster database")
 
 
-def local_dsn(url: str | None) -> str:
+def build_local_dsn(url: str | None) -> str:
     """Return the superuser's DSN for the host's database, over the Unix socket.
 
     :raises ConfigError: the host has no database, or it is not PostgreSQL.

@@ -71,7 +71,7 @@ class ReplicatorConfig:
         return self.peer.node_id if self.peer else ""
 
 
-def config_from(arguments: ReplicatorConfigJson) -> ReplicatorConfig:
+def parse_config(arguments: ReplicatorConfigJson) -> ReplicatorConfig:
     """Return the configuration in the agent's message."""
     return ReplicatorConfig(
         dsn=arguments["dsn"],

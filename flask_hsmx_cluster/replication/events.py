@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from ..core.decision.events import Severity
 from ..core.i18n.sentence import Sentence, joined
 from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableComparison
-from .checks.verdict import overall_verdict
+from .checks.verdict import judge_all_tables
 
-#: Tables that an event names.
+#: Maximum number of tables named in an event.
 MAX_TABLES_NAMED = 20
 
 
@@ -22,22 +22,22 @@ class DataEvent:
     evidence: tuple[str, ...] = ()
 
 
-def events_between(before: DatabaseReport, now: DatabaseReport, peer: str) -> list[DataEvent]:
+def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> list[DataEvent]:
     """Return the events between two reports.
 
     :param before: the previous report; ``now``: the present one.
     :param peer: the peer's name.
     """
     return [
-        *_follow_events(before["following"], now["following"], peer),
-        *_quarantine_events(before, now, peer),
-        *_comparison_events(before.get("verify"), now.get("verify"), peer),
+        *_derive_follow_events(before["following"], now["following"], peer),
+        *_derive_quarantine_events(before, now, peer),
+        *_derive_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
-    was = _copy_state(before)
-    is_now = _copy_state(now)
+def _derive_follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
+    was = _classify_copy_state(before)
+    is_now = _classify_copy_state(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
         yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:
@@ -48,7 +48,7 @@ def _follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterat
             Sentence("The initial copy is complete: this gateway replicates from %(peer)s", peer=peer),
             figures,
         )
-    if (error := _first_error(now)) and error != _first_error(before):
+    if (error := _get_first_error(now)) and error != _get_first_error(before):
         yield DataEvent(
             "follow_failed",
             "warning",
@@ -69,14 +69,15 @@ def _follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterat
         )
 
 
-def _first_error(following: FollowStatus) -> str:
-    """Return why the first of the failed attempts in a row failed. Up to version 0.2, only the last one is reported."""
+def _get_first_error(following: FollowStatus) -> str:
+    """Return the error of the first of several consecutive failures. Up to version 0.2, only the last is reported."""
     return following.get("first_error", following["error"])
 
 
-def _copy_state(following: FollowStatus) -> str:
+def _classify_copy_state(following: FollowStatus) -> str:
     """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
-    first_attempt = following.get("copying") and not following.get("first_error")  # a retry must get further
+    # A retry only counts if it makes more progress.
+    first_attempt = following.get("copying") and not following.get("first_error")
     if not (first_attempt or following.get("total")):
         return "none"
     if following["under_way"]:
@@ -90,7 +91,7 @@ def _describe_resync(rejoined: ResyncSummary) -> Iterator[str]:
     yield from rejoined["reasons"]
 
 
-def _quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
+def _derive_quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
     # The count also rises when discarded rows are restored.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
@@ -106,7 +107,7 @@ def _quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -
         )
 
 
-def _comparison_events(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
+def _derive_comparison_events(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
     if not now or now.get("under_way") or not now.get("ended_at"):
         return
     if before and now["ended_at"] == before.get("ended_at"):
@@ -134,7 +135,7 @@ def _comparison_events(before: Comparison | None, now: Comparison | None, peer: 
         yield DataEvent(
             "verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer), (figures,)
         )
-    elif overall_verdict(result) == "unknown":
+    elif judge_all_tables(result) == "unknown":
         yield DataEvent(
             "verify_undecided",
             "info",
@@ -153,7 +154,7 @@ def _comparison_events(before: Comparison | None, now: Comparison | None, peer: 
 
 def _describe_differences(tables: list[TableComparison]) -> Iterator[str]:
     for table in tables[:MAX_TABLES_NAMED]:
-        # Whoever may view reads the events, and a key may be a session id.
+        # Every viewer can read the events, and a row's key may be a session id, so no keys are listed.
         if count := table.get("differing_rows") or len(table["differing"]):
             yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
         elif table.get("problem"):

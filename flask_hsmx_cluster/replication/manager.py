@@ -41,7 +41,7 @@ from .scope.scope import Scope
 from .scope.table_schema import Layout
 from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
-#: A link must have worked this long before the data goes back to it, s.
+#: A link must have worked this long before replication returns to it, s.
 LINK_RECOVERY_DELAY_S = 10.0
 #: How long the peer's former addresses stay admitted, s. Its database switches later, and a session that is cut off
 #: reconnects only after 5 s.
@@ -50,9 +50,9 @@ log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
 SET_UP_INTERVAL_S = 2.0
-#: A failed set-up is repeated after this multiple of its duration. Writers queue behind one that waits for a lock.
+#: A failed set-up is retried after this multiple of its duration, because writers queue while it waits for a lock.
 RETRY_FACTOR = 5
-#: A database that is prepared later is noticed after this time at the latest, s.
+#: Interval of the check whether the database has been prepared, s.
 UNSHARED_POLL_INTERVAL_S = 5.0
 POLL_INTERVAL_S = 1.0
 FOLLOW_INTERVAL_S = 1.0
@@ -61,14 +61,14 @@ REPLICATION_START_TIMEOUT_S = 15.0
 REPLICATION_START_INTERVAL_S = 0.5
 CHECK_INTERVAL_S = 60.0
 PEER_SYNC_INTERVAL_S = 1.0
-#: How often the peer's facts are requested, s. Alarms are sent at once.
+#: How often the peer's database info is requested, s. Alarms are sent immediately.
 PEER_INFO_INTERVAL_S = 10.0
-#: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
+#: Timeouts of the first database info request and of retries, s. The peer's web app may be busy with guests.
 PEER_INFO_TIMEOUT_S = 3.0
 PEER_INFO_RETRY_TIMEOUT_S = 15.0
 #: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
 MAX_TEST_WRITE_S = 0.1
-#: Timeouts of that warm-up, and of each of its writes, s.
+#: Timeouts of the whole handover preparation, and of each test write in it, s.
 WARM_UP_TIMEOUT_S = 5.0
 TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
@@ -82,7 +82,7 @@ def link_addresses(settings: Settings, node_id: str) -> list[str]:
     return [str(link.ends[node_id].address.ip) for link in links if node_id in link.ends]
 
 
-class DataLinks:
+class DataLinkSelector:
     """Chooses the best link that carries heartbeats, and returns to a better link once it is stable."""
 
     def __init__(self) -> None:
@@ -94,8 +94,8 @@ class DataLinks:
         """Return the peer's previous addresses, from which it may still connect.
 
         :param peer: its node id.
-        :param addresses: those that it has by the settings in force here.
-        :param there: those that it has in force still, if the links are being changed.
+        :param addresses: its addresses in the settings applied here.
+        :param there: the addresses that it still uses, if the links are being changed.
         :param now: boot time, s.
         """
         if peer != self._describe_peer:
@@ -109,7 +109,7 @@ class DataLinks:
         ]
 
     def order(self, addresses: Sequence[str], states: Mapping[str, str], now: float) -> list[str]:
-        """Return the other gateway's addresses in the order in which its database is to be reached.
+        """Return the peer's addresses in the order in which database connections try them.
 
         :param addresses: the best link's first.
         :param states: state of the heartbeat's path to each of them: ``up``, ``down``, ``unknown``.
@@ -121,7 +121,7 @@ class DataLinks:
         down = [
             address for address in addresses if now - self._down_at.get(address, float("-inf")) < LINK_RECOVERY_DELAY_S
         ]
-        # If all are down, none is better than another.
+        # If all links are down, none is preferred.
         return (
             [*(address for address in addresses if address not in down), *down]
             if len(down) < len(addresses)
@@ -158,10 +158,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._store = store
         self._heartbeat = heartbeat
         self._rpc = rpc
-        self._applied_setup: ReplicatorConfigJson | None = None  # what the replicator has accepted
+        self._applied_setup: ReplicatorConfigJson | None = None  # the configuration that the replicator has accepted
         self._report: DatabaseReport = {}
         self._peer_info: PeerDatabaseInfo | None = None
-        self._peer_info_id = ""  # the node that it describes
+        self._peer_info_id = ""  # the node that the peer info describes
         self._report_error: ClusterError | None = None
         declared = Scope.from_json(config.scope) if config.scope else Scope(())
         self._pair_scope = PairScope(declared, self._list_still_shared)
@@ -172,12 +172,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
-        self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
+        self._failure: ClusterError | None = None  # the last set-up's error; the replicator does not audit after one
         self._retry_at = 0.0
         self._creating = False
-        self._leave_request: type | None = None  # the request sent since this gateway is outside of a cluster
+        self._leave_request: type | None = None  # the request already sent while this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
-        self._links = DataLinks()
+        self._links = DataLinkSelector()
         self._peer_unknown = Trouble(log, "The other gateway's database is known")
         self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
 
@@ -188,7 +188,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return {name: (lambda: SET_UP_INTERVAL_S if self.shared else UNSHARED_POLL_INTERVAL_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
-        """Call back as soon as the database is shared. No other job runs before that."""
+        """Register a callback for when the database becomes shared. No other job runs before the callback."""
         if self.shared:
             call()
         else:
@@ -233,7 +233,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     @property
     def shared(self) -> bool:
-        """Whether the database is shared, as far as was noticed."""
+        """Whether the database was shared at the last check."""
         return self._worker.shared
 
     def notice(self) -> bool:
@@ -268,14 +268,15 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if revision_state is None:
             if self._creating:
                 return Sentence("a cluster is being created")
-            # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
+            # A gateway that stands by, for example until its network cards appear, has not left the cluster and keeps
+            # its state.
             has_left = self._store.revision_state() is None
             request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
                 worker_api.LeaveCluster if has_left else worker_api.StandBy
             )
             if (
                 self._leave_request is not request_type
-            ):  # perhaps an earlier process left the cluster, and ended before this was done
+            ):  # an earlier process may have left the cluster without finishing the cleanup
                 if has_left:
                     Path(self._config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
                 self._worker.send(request_type(dsn=dsn, node_id=self._cluster.node_id))
@@ -345,7 +346,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             wanted = self._build_setup(self._load_credentials().dsn, None, [])
             self._leave_request = None
             self._send_config(wanted, keep_lease=False)
-            self._creating = True  # the job that looks meanwhile finds no cluster yet
+            self._creating = True  # the periodic set-up job would find no cluster yet
         try:
             yield
         finally:
@@ -367,7 +368,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         }
 
     def _describe_peer(self) -> PeerDatabaseJson | None:
-        """Return what is known of the other gateway's database."""
+        """Return the connection details of the peer's database."""
         cluster = self._cluster
         revision_state = cluster.require_revision_state()
         settings = revision_state.applied.settings
@@ -406,7 +407,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return self._peer_info
 
     def _derive_password(self, server: str) -> str:
-        """Return the password for the other gateway at a server: both can derive it, so it never travels."""
+        """Derive the peer role's password for a server. Both gateways can derive it, so it is never transmitted."""
         key = self._cluster.signing_key()
         return hmac.digest(key.secret, b"postgresql " + server.encode(), hashlib.sha256).hex()
 
@@ -436,7 +437,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
     def _fetch_condition(self) -> None:
-        """Fetch the database's condition while there is no report. Without an answer the last one stands."""
+        """Fetch the database's condition while there is no report. Without an answer, keep the last condition."""
         if self._cluster.revision_state() is None:
             self._condition = Condition.SOUND
         elif self._problem or self._report_error:
@@ -445,7 +446,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._condition = Condition(reply.get("condition", self._condition))
 
     def is_healthy(self) -> bool:
-        """Return whether the database could serve, as far as the replicator knows. Never waits."""
+        """Return whether the database could serve, according to the replicator. Never blocks."""
         peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self.registry.raised())
         return self._condition.is_healthy(peer_lost_rows)
 
@@ -479,7 +480,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if not self.notice():
             return []
         deadline = time.monotonic() + REPLICATION_START_TIMEOUT_S
-        self._report = {}  # it may be of a former cluster
+        self._report = {}  # the report may belong to a former cluster
         while time.monotonic() < deadline:
             if self._report.get("follows") or self._report.get("following", {}).get("tables"):
                 return []
@@ -511,7 +512,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return joined([*result["done"], findings], "; ") or Sentence("OK")
 
     def choose_link(self) -> str:
-        """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
+        """On the passive gateway: route replication over a link that carries heartbeats and large packets."""
         peer = self._applied_setup["peer"] if self._applied_setup else None
         if peer is None:
             return Sentence("no other gateway")
@@ -530,7 +531,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._alarms.clear_peer_alarms(gone=True)
             return Sentence("no other gateway")
         try:
-            if (alarms := self._alarms.own_alarms()) != self._alarms.last_sent:
+            if (alarms := self._alarms.list_alarms_for_peer()) != self._alarms.last_sent:
                 self._alarms.last_sent = alarms
                 self._rpc.send(peer_api.SendAlarms(alarms=alarms))
             if (now := boot_time_s()) - self._peer_info_at < PEER_INFO_INTERVAL_S:
@@ -559,9 +560,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
     def survey(self, settings: Settings) -> SurveyedDatabase | None:
-        """Return the database's facts; None if it is not shared. A failure becomes a finding.
+        """Describe the database for preflight checks; None if it is not shared. A failure becomes a finding.
 
-        :param settings: they give the addresses on which it must listen.
+        :param settings: the cluster settings, for the listen addresses.
         """
         if not self.notice():
             return None
@@ -569,14 +570,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
         listen = [str(link.ends[node_id].address.ip) for link in links]
         try:
-            with self._without_setup() as (dsn, scope):
+            with self._unconfigured_replicator() as (dsn, scope):
                 survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
             return SurveyedDatabase.from_dict(survey)
         except ClusterError as error:
-            return preflight.unreachable_database(error)
+            return preflight.build_unreachable_survey(error)
 
     def preflight(self, settings: Settings) -> list[Finding]:
-        """Return what keeps this gateway's database from being shared."""
+        """Return the findings that prevent this gateway's database from being shared."""
         gateway = preflight.GatewayData(self._config.node_name, self.survey(settings))
         return list(preflight.check_own(gateway))
 
@@ -587,7 +588,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if not self.notice():
             return None
-        with self._without_setup() as (dsn, scope):
+        with self._unconfigured_replicator() as (dsn, scope):
             return self._worker.send(worker_api.CountRows(dsn=dsn, scope=scope)).get("rows")
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
@@ -595,7 +596,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
         :raises ClusterError: the database does not answer.
         """
-        with self._without_setup() as (dsn, scope):
+        with self._unconfigured_replicator() as (dsn, scope):
             reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
         return preflight.parse_layouts(reply["layouts"])
 
@@ -614,7 +615,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._worker.send(worker_api.RenewSecrets(dsn=self._load_credentials().dsn, path=str(path)))
 
     @contextmanager
-    def _without_setup(self) -> Iterator[tuple[str, str]]:
+    def _unconfigured_replicator(self) -> Iterator[tuple[str, str]]:
         """Keep the replicator running for a request that needs no configuration, and yield its DSN and scope."""
         with self._lock:
             self._ensure_running()
@@ -632,12 +633,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Return this pair's scope as JSON, with the tables that its patterns cover."""
         if not self.notice():
             raise RequestRefused(_NOT_PREPARED)
-        with self._without_setup() as (dsn, scope):
+        with self._unconfigured_replicator() as (dsn, scope):
             return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
 
     def _update_scope(self) -> None:
         if self._pair_scope.depends_on_peer:
-            revision_state = self._store.revision_state()  # a gateway that stays out has not left
+            revision_state = self._store.revision_state()  # a gateway that stands by has not left the cluster
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
@@ -718,7 +719,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         credentials = self._load_credentials()
         server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
         self._update_scope()
-        return {**server, "scope": self._scope.digests(), "alarms": self._alarms.own_alarms()}
+        return {**server, "scope": self._scope.digests(), "alarms": self._alarms.list_alarms_for_peer()}
 
     def _load_credentials(self) -> Credentials:
         credentials = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)
@@ -735,7 +736,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
-        self._peer_info_at = float("-inf")  # the peer may follow with another database
+        self._peer_info_at = float("-inf")  # the peer may return with another database
         return {**self._worker.send(worker_api.GetForkPoint()), "role": role}
 
 

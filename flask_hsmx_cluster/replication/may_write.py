@@ -26,8 +26,9 @@ def may_write(bind: Any) -> bool:
         return may_write(bind.get_bind())
     migration = _migration_connection()
     if migration is not None and migration.engine.url == bind.url:
-        return may_write(migration)  # the checks of a migration by hand must see that its step has asked
-    with bind.connect() as connection:  # its own, so that the caller's session is not left in a transaction
+        return may_write(migration)  # the checks of a manual migration must see that its step called may_write
+    # A separate connection, so that the caller's session is not left in a transaction.
+    with bind.connect() as connection:
         return may_write(connection)
 
 
@@ -37,6 +38,6 @@ def _migration_connection() -> Connection | None:
         return None
     try:
         connection: Connection | None = sys.modules["alembic.op"].get_bind()
-    except (NameError, AttributeError):  # how Alembic says that none is running
+    except (NameError, AttributeError):  # Alembic raises this if no migration is running
         return None
     return connection

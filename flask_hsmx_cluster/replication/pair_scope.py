@@ -15,14 +15,14 @@ from .scope.scope import Scope
 
 
 class PairScope:
-    """Keeps tables shared until the pair is dissolved, or the host declares them.
+    """Keeps formerly shared tables shared until the pair is dissolved, or the host declares them.
 
     :param read_shared: returns the tables that the database shares with a peer, given that peer's node id.
     """
 
     def __init__(self, declared: Scope, read_shared: Callable[[str], Iterable[str]]) -> None:
         self.declared = declared
-        self.current = declared.keeping(())
+        self.current = declared.with_formerly_shared(())
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
@@ -33,7 +33,7 @@ class PairScope:
         return bool(self.declared.formerly_shared if self._peer_id is None else self._kept)
 
     def update(self, peer_id: str) -> None:
-        """Note the present peer, or "". Only a pair that exists when the agent starts can be older than the rules.
+        """Set the current peer, or "". Only a pair that exists at the agent's start can predate the default rules.
 
         :raises ClusterError: the database does not answer.
         """
@@ -41,11 +41,11 @@ class PairScope:
             return
         existed = self._peer_id is None and peer_id
         self._kept = frozenset(self._read_shared(peer_id) if existed else ())
-        self.current = self.declared.keeping(self._kept)
+        self.current = self.declared.with_formerly_shared(self._kept)
         self._peer_id = peer_id
 
     def alarms(self) -> Iterator[Alarm]:
-        """Yield the warning about the tables that are kept."""
+        """Yield the warning about tables that stay shared although the default rules make them local."""
         if self._kept:
             yield Alarm(
                 "scopes_kept",

@@ -9,7 +9,7 @@ from ..core.rpc.request import PeerRequest
 from ..core.values import Integer, PortNumber, matches, max_length, printable, read
 from .scope.scope import MAX_TABLES
 
-#: Further alarms are neither sent nor read.
+#: Maximum number of alarms that are sent to or read from the peer.
 MAX_SENT_ALARMS = 8
 MAX_ALARM_LENGTH = 600
 
@@ -58,7 +58,7 @@ class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0):
 
 
 class PeerDatabaseInfo(TypedDict):
-    """``scope`` has a digest of each shared table's declaration."""
+    """Connection details of the peer's database. ``scope`` has a digest of each shared table's declaration."""
 
     port: PortNumber
     database: Annotated[str, printable(63), matches(".+")]
@@ -74,7 +74,7 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
 
 
 class PeerForkPoint(TypedDict):
-    """A :class:`.ForkPoint`. The positions are zero unless ``role`` is ``active``."""
+    """The active gateway's :class:`.ForkPoint`. The positions are zero unless ``role`` is ``active``."""
 
     role: str
     term: int

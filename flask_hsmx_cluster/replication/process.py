@@ -11,7 +11,7 @@ class ReplicatorDown(WorkerDown):
 
 
 class ReplicatorProcess(WorkerProcess):
-    """The worker that operates PostgreSQL. A write lease that it has granted expires without it.
+    """The worker process that operates PostgreSQL. If it dies, the write lease expires by itself.
 
     :param shared: whether the database is shared. It may be prepared later.
     """

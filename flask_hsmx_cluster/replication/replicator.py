@@ -21,14 +21,14 @@ from .checks.audit import ServerAudit
 from .checks.checks import CheckTask
 from .checks.stream_monitor import StreamMonitor
 from .checks.verify_task import ComparisonTask
-from .config import PeerDatabase, ReplicatorConfig, config_from
+from .config import PeerDatabase, ReplicatorConfig, parse_config
 from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
 from .failover.commit_control import CommitControl
 from .failover.commit_mode import FlushControl, FollowerMonitor
 from .failover.condition import FINDINGS
-from .failover.continuity import Continuity
+from .failover.continuity import DatabaseContinuity
 from .failover.sequences import Sequences
-from .failover.subscriptions import ApplyStalls, LauncherWatchdog
+from .failover.subscriptions import ApplyStallDetector, LauncherWatchdog
 from .migration.migrator import Migrator
 from .postgres import identity, owner_rights
 from .postgres.connections import (
@@ -36,24 +36,24 @@ from .postgres.connections import (
     Connection,
     DatabaseFailure,
     connect,
-    failures,
     fetch_one,
     is_conflict,
+    translate_errors,
 )
 from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import access, table_checks
-from .prepare.prepare import bring_up_to_date, move_certificate
+from .prepare.prepare import move_certificate, upgrade_preparation
 from .prepare.requirements import check_listening
 from .quarantine.reapply_runner import ReapplyRunner
 from .quarantine.view import QuarantineView
 from .resync import follow
 from .resync.follow import FollowTask, PeerToFollow
-from .scope.scope import Scope, mirror_trigger_sql
+from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, quarantine_store, schema
 
 #: A demotion terminates sessions whose transactions are still open after this time, s.
 DEMOTE_TIMEOUT_S = 0.0
-#: How long a background task may take to end, s. One that waits for the peer has lost its own session by then.
+#: Timeout for a background task to end, s. A task that waits for the peer has lost its own session by then.
 STOP_FOLLOWING_TIMEOUT_S = 1.0
 
 
@@ -74,10 +74,10 @@ class Replicator:
         self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
         self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
-        self._stalls = ApplyStalls()
+        self._stalls = ApplyStallDetector()
         self._stalled = False
         self._read_only: list[Finding] = []  #: why the last promotion failed
-        self.continuity = Continuity()
+        self.continuity = DatabaseContinuity()
         self.commits = CommitControl(self._open)
         self.audit = ServerAudit(self._open, self._open_peer_as_follower, self.continuity)
         self.follower_monitor = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
@@ -87,8 +87,8 @@ class Replicator:
             self._open,
             lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
             lambda: [
-                subscriptions.slot_of(name, self.setup.node_id)
-                for name in subscriptions.subscriptions(self.setup.scope)
+                subscriptions.get_slot_name(name, self.setup.node_id)
+                for name in subscriptions.list_subscription_names(self.setup.scope)
             ],
             lambda: self.setup.peer_id,
         )
@@ -110,7 +110,7 @@ class Replicator:
 
     @handles(worker_api.SetConfig)
     def set_config(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
-        return self.configure(config_from(request.setup), request.keep_lease)
+        return self.configure(parse_config(request.setup), request.keep_lease)
 
     def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> worker_api.ConfigureResult:
         """Bring the database in line with a configuration; see :class:`.SetConfig`."""
@@ -121,39 +121,39 @@ class Replicator:
         self._close_promoter()
         connection = self.connection()
         # A recreated node store means a new identity. The slots and positions here belong to the old one.
-        former = schema.node_id(connection), schema.peer_id(connection)
+        former = schema.read_node_id(connection), schema.read_peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
             self._remove_peer(connection)
-        bring_up_to_date(connection)
+        upgrade_preparation(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
         self.migrator.load(connection)
         self._declared = setup.scope
-        setup = self._setup = replace(setup, scope=table_checks.present_scope(connection, setup.scope))
+        setup = self._setup = replace(setup, scope=table_checks.restrict_to_existing(connection, setup.scope))
         if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
             self._demote(connection, end_writes=True)
         subscriptions.publish(connection, setup.scope)
-        access.grant_apply(connection)  # of tables and partitions that were made meanwhile, too
-        for statement in mirror_trigger_sql(setup.scope):
+        access.grant_apply_privileges(connection)  # also covers tables and partitions that were created meanwhile
+        for statement in build_mirror_trigger_sql(setup.scope):
             connection.execute(statement.encode())
         write_fence.arm(connection, setup.scope)
         if setup.peer is None:  # the next peer shares no history with this database
             connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
         self.continuity.bind(connection, setup)
         if setup.peer is not None:
-            self._admit(connection, setup.peer)
-            subscriptions.make_first_slots(connection, setup.scope, setup.peer_id)
+            self._admit_peer(connection, setup.peer)
+            subscriptions.create_initial_slots(connection, setup.scope, setup.peer_id)
         self._sequences = Sequences(connection, setup.scope)
         self.audit.resume(connection, setup, self._declared)
         return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
 
     def share_present_tables(self, force: bool = False) -> None:
         """Configure again if a migration has changed the shared tables."""
-        if force or table_checks.present_scope(self.connection(), self._declared) != self.setup.scope:
+        if force or table_checks.restrict_to_existing(self.connection(), self._declared) != self.setup.scope:
             self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
 
     def _on_following(self) -> None:
         self._flush_control.ensure_running(restart=True)
-        self.audit.wake()  # for its census of the rows that have arrived
+        self.audit.wake()  # the audit records which tables have rows now
 
     def _close_promoter(self) -> None:
         with self._promoter_lock:
@@ -161,10 +161,10 @@ class Replicator:
                 self._promoter.close()
                 self._promoter = None
 
-    def _admit(self, connection: Connection, peer: PeerDatabase) -> None:
+    def _admit_peer(self, connection: Connection, peer: PeerDatabase) -> None:
         """Grant the peer access, and pin its certificate."""
         access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
-        access.grant_shared(connection)
+        access.grant_peer_privileges(connection)
         if peer.certificate:
             self._pinned = (
                 access.pin_certificate(connection, peer.certificate),
@@ -174,7 +174,7 @@ class Replicator:
 
     def _set_peer_addresses(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
         self._peer_dsn, self._peer_here = (
-            access.peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
+            access.build_peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
         )
 
     @handles(worker_api.OrderPeerAddresses)
@@ -202,44 +202,47 @@ class Replicator:
         self._peer_dsn = self._peer_here = ""
 
     def _stop_following(self, connection: Connection) -> None:
-        """End the background tasks that follow the peer. One that has just begun may have no session yet."""
+        """Stop the background tasks that follow the peer. A task that has just started may have no session yet."""
         deadline = time.monotonic() + STOP_FOLLOWING_TIMEOUT_S
-        promotion.end_following(connection)
+        promotion.terminate_resync_sessions(connection)
         while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
             time.sleep(STOP_FOLLOWING_TIMEOUT_S / 50)
-            promotion.end_following(connection)
+            promotion.terminate_resync_sessions(connection)
 
     @handles(worker_api.StandBy)
     def stand_by(self, request: worker_api.StandBy) -> None:
         self.audit.suspend()
         self.commits.suspend()
         with connect(request.dsn) as connection:
-            if schema.node_id(connection) == request.node_id:
+            if schema.read_node_id(connection) == request.node_id:
                 promotion.demote(connection, DEMOTE_TIMEOUT_S)
                 self._stop_following(connection)
                 subscriptions.disable(connection)
 
     @handles(worker_api.LeaveCluster)
     def leave_cluster(self, request: worker_api.LeaveCluster) -> None:
-        """Objects of another node (a cloned disk) stay, because they may hold a quarantine."""
+        """Remove the cluster's database objects.
+
+        Another node's objects (a cloned disk) stay: they may hold a quarantine.
+        """
         self.audit.suspend()
         self.continuity.release()
         with connect(request.dsn) as login:
-            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other set-up
+            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other configuration
                 move_certificate(login)
-            if schema.node_id(login) != request.node_id:
+            if schema.read_node_id(login) != request.node_id:
                 return
         self._setup = self._setup or ReplicatorConfig(request.dsn, request.node_id, None, Scope(()))
         connection = self.connection()
         self._remove_peer(connection)
         self.commits.suspend()
-        with failures(Sentence("The commit mode cannot be set")):
-            commit_mode.set_standby_name(connection, "")  # nobody ends waits from now on
+        with translate_errors(Sentence("The commit mode cannot be set")):
+            commit_mode.set_standby_name(connection, "")  # nothing cancels waiting commits from now on
         write_fence.disarm(connection)
         follow.rebuild_indexes(connection, self._open)
         with connection.transaction():
             if quarantine_store.count_waiting(connection):
-                owner_rights.install(connection)  # the schema may still be an older version's
+                owner_rights.install(connection)  # the schema may still be that of an older version
                 archived_copies.archive_tables(
                     connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
                 )
@@ -248,7 +251,7 @@ class Replicator:
         self._close_promoter()
         self.following.abandon()
         self._sequences = None
-        self._has_incarnation = False  # the next cluster's table knows nothing of this run
+        self._has_incarnation = False  # the next cluster needs a new incarnation number
 
     @handles(worker_api.StartChecks)
     def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckNumber:
@@ -281,7 +284,7 @@ class Replicator:
         return connection
 
     def close(self) -> None:
-        """Close the present thread's connection and the promoter's."""
+        """Close this thread's connection and the promotion connection."""
         self.connection().close()
         self._close_promoter()
 
@@ -307,7 +310,7 @@ class Replicator:
     @handles(failover_api.Promote)
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
         with self._promoter_lock:
-            connection = self._warm_connection()
+            connection = self._get_promotion_connection()
             sequences = self._sequences or Sequences(connection, self.setup.scope)
             try:
                 fork = promotion.promote(connection, sequences, request.term, request.until_s, self._applied)
@@ -322,28 +325,32 @@ class Replicator:
 
     @handles(failover_api.GetCommitMode)
     def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
-        """Return whether commits are told to wait. A new replicator reads that from PostgreSQL's configuration."""
-        with self._promoter_lock:  # a new connection would take processor time from the first writes
-            return {"term": request.term, "synchronous": self.commits.adopt(self._warm_connection())}
+        """Return whether synchronous commits are requested.
 
-    def _warm_connection(self) -> Connection:
+        A new replicator reads that from PostgreSQL's configuration.
+        """
+        with self._promoter_lock:  # a new connection would take processor time from the first writes
+            return {"term": request.term, "synchronous": self.commits.adopt(self._get_promotion_connection())}
+
+    def _get_promotion_connection(self) -> Connection:
         return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
 
-    def _warm_up(self, sequences: Sequences) -> None:
-        """Keep a connection that can promote at once: its statements take longer to plan than to carry out."""
+    def _warm_up_promotion(self, sequences: Sequences) -> None:
+        """Keep a connection with prepared promotion statements, which take longer to plan than to run."""
         with self._promoter_lock:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
-            if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):  # else its sequences are in use by now
-                promotion.warm_up(self._promoter, sequences)
+            # Otherwise the gateway is promoted and its sequences are in use.
+            if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):
+                promotion.warm_up_promotion(self._promoter, sequences)
 
     @handles(failover_api.RenewWriteLease)
     def renew_write_lease(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
         """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
-        if write_fence.renew(self.connection(), request.term, request.until_s):
+        if write_fence.renew_lease(self.connection(), request.term, request.until_s):
             promotion.warm_up_handover(self.connection())
             return {"renewed": True}
-        self.continuity.continue_if_due(self.connection(), self.setup)
+        self.continuity.accept_restore_if_due(self.connection(), self.setup)
         self._assign_incarnation()  # before any write, so that the peer can detect a restored server
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
@@ -351,7 +358,7 @@ class Replicator:
 
     @handles(failover_api.ExtendWriteLease)
     def extend_write_lease(self, request: failover_api.ExtendWriteLease) -> failover_api.LeaseExtension:
-        return {"kept": write_fence.renew(self.connection(), request.term, request.until_s)}
+        return {"kept": write_fence.renew_lease(self.connection(), request.term, request.until_s)}
 
     @handles(failover_api.StopWrites)
     def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
@@ -377,21 +384,21 @@ class Replicator:
         }
 
     def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
-        slot = subscriptions.slot_of(SUBSCRIPTION, self.setup.peer_id)
+        slot = subscriptions.get_slot_name(SUBSCRIPTION, self.setup.peer_id)
         bulk_slot = None
-        if bulk and subscriptions.has_bulk(self.setup.scope):
-            bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, self.setup.peer_id)
+        if bulk and subscriptions.has_bulk_tables(self.setup.scope):
+            bulk_slot = subscriptions.get_slot_name(SUBSCRIPTION_BULK, self.setup.peer_id)
         return promotion.wait_for_confirmation(self.connection(), slot, patience_s, bulk_slot)
 
     @handles(failover_api.Demote)
     def demote(self) -> None:
-        self.continuity.end_wait()
+        self.continuity.cancel_takeover_wait()
         self._demote(self.connection(), end_writes=not self._writes_drained)
 
     def _demote(self, connection: Connection, end_writes: bool) -> None:
         if end_writes:
             self.commits.suspend()
-            promotion.end_writes(connection, DEMOTE_TIMEOUT_S)
+            promotion.fence_writes(connection, DEMOTE_TIMEOUT_S)
         self.commits.request(connection, False)
 
     @handles(failover_api.SetSynchronous)
@@ -402,7 +409,7 @@ class Replicator:
         return {"on": request.on}
 
     def _assign_incarnation(self) -> None:
-        """Give this run, and each server start within it, a number that is replicated to the peer."""
+        """Assign an incarnation number to this process and to each server start. It is replicated to the peer."""
         with self._incarnation_lock:
             if not self._has_incarnation or not timelines.has_incarnation(self.connection()):
                 timelines.assign_incarnation(self.connection(), self.setup.node_id)
@@ -426,17 +433,17 @@ class Replicator:
     def maintain_passive(self) -> worker_api.SubscriptionList:
         connection = self.connection()
         setup = self.setup
-        timelines.begin(connection)
+        timelines.record_start_lsn(connection)
         self._read_only = []
         if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
-            self._warm_up(self._sequences)
-        streams = subscriptions.streams(connection)
+            self._warm_up_promotion(self._sequences)
+        streams = subscriptions.read_subscription_states(connection)
         # A conflicting local row is never overwritten: an operator decides.
         self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_conflict(
-            checks.last_failure(connection)
+            checks.read_last_worker_error(connection)
         )
         for stream in streams:
             if stream.reported_lsn != promotion.ZERO_LSN:
@@ -450,11 +457,12 @@ class Replicator:
                 self._launcher.observe(connection, streams, time.monotonic())
         return {"streams": write(streams)}
 
-    def _follows_all_streams(self, connection: Connection, streams: Sequence[subscriptions.Stream]) -> bool:
+    def _follows_all_streams(self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]) -> bool:
         """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
         enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
-        needed = set(subscriptions.subscriptions(self.setup.scope))
-        if self.migrator.running:  # it leaves a mark in dirty_key, and may drop or rename the last bulk table
+        needed = set(subscriptions.list_subscription_names(self.setup.scope))
+        # A migration leaves a marker in dirty_key, and may drop or rename the last bulk table.
+        if self.migrator.running:
             return enabled >= needed
         return enabled == needed and not fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
 
@@ -471,7 +479,7 @@ class Replicator:
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
             "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
-            (identity.system_id(connection),),
+            (identity.read_system_id(connection),),
         ).fetchone()
         assert row is not None
         term, lsn, bulk_lsn, own_lsn, peer_id, system = row
@@ -496,10 +504,10 @@ class Replicator:
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self.continuity.prepare_to_follow(self.connection(), request.fork.get("system", ""))
         self._applied = {}  # these positions may refer to another WAL history
-        # fix that error first
+        # A resync for a stalled stream waits until the follow error is gone.
         due = self._stalled and not self.following.state()["error"]
         self._stalled = False
-        stalled = self._stalls.claim_due(boot_time_s()) if due else frozenset[str]()
+        stalled = self._stalls.claim_due_resyncs(boot_time_s()) if due else frozenset[str]()
         other = PeerToFollow(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
         return self.following.begin(other)
 
@@ -519,7 +527,7 @@ class Replicator:
     @handles(worker_api.GetReport)
     def get_report(self) -> DatabaseReport:
         connection = self.connection()
-        with failures(Sentence("The state of the database cannot be read")):
+        with translate_errors(Sentence("The state of the database cannot be read")):
             row = connection.execute(
                 b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
                 b"current_setting('server_version'), pg_database_size(current_database()), "
@@ -528,10 +536,10 @@ class Replicator:
         assert row is not None
         writable, standby_name, version, size_bytes, directory, reloaded_at = row
         self.commits.notice_name(standby_name)
-        self.audit.notice_reload(reloaded_at)
+        self.audit.audit_if_reloaded(reloaded_at)
         self.migrator.expire(active=writable)
         following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
-        streams = subscriptions.streams(connection)
+        streams = subscriptions.read_subscription_states(connection)
         checked = self.checking.state()
         if self.migrator.running:
             checked |= {"findings": [], "renew": False}

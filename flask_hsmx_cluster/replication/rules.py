@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 
 from ..core.i18n.sentence import Sentence
 
-#: Words before a table's name that only say that it is about the machine.
+#: Table name prefixes that only say that the table is about this machine.
 _QUALIFIER = re.compile("^(system|gateway|hsmx)_?", re.IGNORECASE)
 
 
@@ -38,7 +38,7 @@ class Shared:
     mirrored: tuple[tuple[str, str], ...] = ()
     bulk: bool = False
     why: str = ""
-    label: tuple[str, ...] = field(default=(), repr=False)  # the repr stays that of version 0.1
+    label: tuple[str, ...] = field(default=(), repr=False)  # keeps the repr of version 0.1
 
 
 @dataclass(frozen=True)

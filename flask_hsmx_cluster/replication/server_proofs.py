@@ -11,14 +11,14 @@ from ..core.node.manager import Manager
 from .api import AuditObservation, CommitObservation
 from .manager import ReplicationManager
 
-#: The audit runs every 15 s. Its result counts for this long, s.
+#: Maximum age of an audit result, s. The audit runs every 15 s.
 AUDIT_MAX_AGE_S = 45.0
 _NO_COMMIT = CommitObservation(synchronous=False, waited=None, observed_at=None)
 _NO_AUDIT = AuditObservation(problem="", observed_at=None)
 
 
 class ServerProofs(Manager):
-    """The active gateway proves that commits wait. The passive one proves that its server could take them over."""
+    """Readiness proofs: the active gateway's commits are synchronous, and the passive gateway's server can take over."""
 
     def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
         self._synchronous = synchronous

@@ -15,7 +15,7 @@ from ..core.linux.clock import wall_time
 from ..errors import ClusterError, cause_of
 
 log = logging.getLogger(__name__)
-#: An earlier estimate of the remaining time would be unreliable, s.
+#: No remaining time is estimated before a task has run this long, s.
 ESTIMATE_AFTER_S = 1.0
 State = TypeVar("State", bound=Mapping[str, object])
 #: Some fields of a task's state, which replace the present ones.
@@ -74,7 +74,7 @@ class BackgroundTask(Generic[State]):
     def _update(self, **fields: object) -> None:
         self._state = _replace_fields(self._state, fields)
 
-    def _left_s(self, done: int, total: int) -> float | None:
+    def _estimate_remaining_s(self, done: int, total: int) -> float | None:
         took_s = time.monotonic() - self._began
         return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_AFTER_S else None
 
@@ -82,13 +82,13 @@ class BackgroundTask(Generic[State]):
 def _replace_fields(state: State, fields: Fields) -> State:
     """Return a copy of a state with new values. Fields that it does not have are ignored."""
     copied = copy(state)
-    assert isinstance(copied, dict)  # a TypedDict
+    assert isinstance(copied, dict)  # the copy is still the same TypedDict
     copied.update((name, fields[name]) for name in state if name in fields)
     return copied
 
 
 def explain_error(error: Exception) -> ClusterError:
-    """Return an error that is fit for a page. The caller logs an unexpected one."""
+    """Return an error that is suitable for display. The caller logs unexpected errors."""
     if isinstance(error, ClusterError):
         return error
     internal = Sentence("an internal error occurred (%(kind)s)", kind=type(error).__name__)

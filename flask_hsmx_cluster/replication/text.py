@@ -16,7 +16,7 @@ from .api import STATUS, DataStatus, FollowStatus
 
 #: After a takeover, a read-only database is reported only after this time, s.
 WRITABLE_TIMEOUT_S = 5.0
-#: While commits are synchronous, these alarms are about the bulk stream.
+#: While commits are synchronous, these alarms can only concern the bulk stream.
 _BULK_LAG_ALARMS = ("data_behind", "peer_apply_blocked", "peer_apply_stopped")
 #: The note on the coverage report of a host without PostgreSQL.
 NOT_POSTGRESQL = Sentence(

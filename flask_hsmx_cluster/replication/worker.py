@@ -14,7 +14,7 @@ from ..core.rpc.request import Reply, Request
 from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, sockets_to_agent
 from ..core.rpc.worker_api import CommitEvent, Demote, FollowerReport, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
-from .postgres.connections import failures
+from .postgres.connections import translate_errors
 from .prepare.inspection import DatabaseInspector
 from .replicator import Replicator
 from .task import explain_error
@@ -22,7 +22,8 @@ from .worker_api import LeaveCluster, SetConfig
 
 log = logging.getLogger(__name__)
 FOLLOWER_REPORT_INTERVAL_S = 0.2
-#: An older request is refused, unless it names its own limit: the database was stalled, and the agent has moved on, s.
+#: Maximum age of a request without its own limit, s. An older one is refused: the database was stalled, and the agent
+#: has moved on.
 MAX_REQUEST_AGE_S = 2.0
 _NEVER_EXPIRING = frozenset(request.wire_name for request in (Demote, LeaveCluster, SetConfig))
 _FOLLOWER_UNKNOWN = FollowerReport(
@@ -31,13 +32,13 @@ _FOLLOWER_UNKNOWN = FollowerReport(
 
 
 class AnswerWithTerm(Answer):
-    """The heartbeat loop needs the term of its request, also after an error."""
+    """A reply that repeats the request's term. The heartbeat loop needs the term even after an error."""
 
     term: int | None
 
 
 class ReplicatorDispatcher(WorkerDispatcher):
-    """Refuses expired requests, and turns PostgreSQL's errors into texts for people.
+    """Dispatches requests, refuses expired ones, and turns PostgreSQL's errors into readable messages.
 
     :ivar active: set while the requests have made this gateway the one that writes.
     """
@@ -59,7 +60,7 @@ class ReplicatorDispatcher(WorkerDispatcher):
         return {**super().answer(message), "term": term}
 
     def dispatch(self, request: Request[Reply]) -> Reply:
-        with failures(Sentence("The database operation failed")):
+        with translate_errors(Sentence("The database operation failed")):
             reply = super().dispatch(request)
         if isinstance(request, (Promote, RenewWriteLease)):
             self.active.set()

@@ -13,13 +13,13 @@ from .scope.table_schema import LayoutJson
 
 
 class Login(Arguments):
-    """``dsn`` is that of the agent's role. These requests also work before a cluster exists."""
+    """Base of the requests that also work before a cluster exists. ``dsn`` is that of the agent's role."""
 
     dsn: str
 
 
 class ScopedLogin(Login):
-    """``scope`` is the text of :meth:`.Scope.to_json`."""
+    """A :class:`Login` with a replication scope. ``scope`` is the text of :meth:`.Scope.to_json`."""
 
     scope: str
 
@@ -37,7 +37,7 @@ class LeaveCluster(Login, WorkerRequest[None], name="forget"):
 
 
 class ServerInfo(TypedDict):
-    """What the peer needs to connect."""
+    """The details that the peer needs to connect to this server."""
 
     port: int
     database: str
@@ -47,13 +47,13 @@ class ServerInfo(TypedDict):
 
 
 class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
-    """``certificate`` is our server's, as PEM."""
+    """Ask for the server's connection details. ``certificate`` is our server's, as PEM."""
 
     certificate: str
 
 
 class SurveyJson(TypedDict):
-    """See :class:`.SurveyedDatabase`."""
+    """The JSON form of :class:`.SurveyedDatabase`."""
 
     port: int
     version: int
@@ -113,7 +113,7 @@ class ListStillShared(ScopedLogin, WorkerRequest[TableNames], name="still_shared
 
 
 class PeerDatabaseJson(TypedDict):
-    """See :class:`.PeerDatabase`."""
+    """The JSON form of :class:`.PeerDatabase`."""
 
     node_id: str
     name: NotRequired[str]
@@ -128,7 +128,7 @@ class PeerDatabaseJson(TypedDict):
 
 
 class ReplicatorConfigJson(TypedDict):
-    """See :class:`.ReplicatorConfig`. Earlier agents send fewer keys.
+    """The JSON form of :class:`.ReplicatorConfig`. Earlier agents send fewer keys.
 
     ``declared`` is the scope. ``scope`` is the part of it that a replicator of version 0.1 understands.
     """
@@ -198,7 +198,7 @@ class GetCondition(WorkerRequest[ConditionReply], name="condition", timeout_s=1.
 
 
 class CheckNumber(TypedDict):
-    """The number that the result of the run will have in the report."""
+    """The number under which the result of the started checks will appear in the report."""
 
     number: int
 

@@ -40,12 +40,12 @@ class Pair:
     b: PostgresServer
 
 
-#: Who follows another database must do so by a password, from PostgreSQL 16 on: members of the group are asked for it.
+#: From PostgreSQL 16 on, a subscription must use a password. Members of this group are asked for one.
 BY_PASSWORD = "by_password"
 FOLLOWER = "follower"
 PASSWORD = "secret"
 
-#: No machine loses its power here: what a killed server has written, the kernel has.
+#: The tests only kill servers and never cut the power, so the kernel keeps all writes.
 SETTINGS = {**READY, "fsync": "off"}
 
 
@@ -72,7 +72,7 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
         for server in (pair.a, pair.b):
             server.create()
             plant_invalid_certificates(server.directory)
-            ask_for_passwords(server)
+            require_passwords(server)
             shutil.copy2(server.data / "pg_hba.conf", server.directory)
             server.start()
         yield pair
@@ -81,15 +81,15 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
             server.remove()
 
 
-def ask_for_passwords(server: PostgresServer) -> None:
+def require_passwords(server: PostgresServer) -> None:
     hba = server.data / "pg_hba.conf"
     if (line := f"local all +{BY_PASSWORD} scram-sha-256\n") not in hba.read_text():
         hba.write_text(line + hba.read_text())
 
 
 def make_follower(server: PostgresServer) -> None:
-    """Make the role as which another server subscribes to this one."""
-    ask_for_passwords(server)
+    """Create the role with which another server subscribes to this one."""
+    require_passwords(server)
     with server.connect() as connection:
         connection.execute("SELECT pg_reload_conf()")
         connection.execute(f"CREATE ROLE {BY_PASSWORD}")
@@ -97,7 +97,7 @@ def make_follower(server: PostgresServer) -> None:
 
 
 def plant_invalid_certificates(home: Path) -> None:
-    """Put files there at which libpq fails, if it looks for certificates in this home."""
+    """Create invalid certificate files, which make libpq fail if it reads this home directory."""
     (home / ".postgresql").mkdir(parents=True)
     for name in ("postgresql.crt", "postgresql.key", "root.crt", "root.crl"):
         (home / ".postgresql" / name).write_text("rubbish")
@@ -115,7 +115,7 @@ def pair(two_servers: Pair) -> Pair:
         if not server.running():
             server.start()
         reset_server_settings(server)
-    # Subscriptions of both go first: a slot that streams cannot be dropped.
+    # Drop both servers' subscriptions first: a slot that is in use cannot be dropped.
     for server in gateways:
         drop_subscriptions(server)
     for server in gateways:
@@ -124,23 +124,23 @@ def pair(two_servers: Pair) -> Pair:
 
 
 @pytest.fixture(scope="session")
-def ready(servers_directory: Path) -> Iterator[default_server.Ready]:
-    """A stock server that was prepared: one for all tests of that, because it takes seconds."""
-    with default_server.prepared(servers_directory) as ready:
+def ready(servers_directory: Path) -> Iterator[default_server.PreparedServer]:
+    """A prepared default server. The tests share it, because preparing takes seconds."""
+    with default_server.start_prepared_server(servers_directory) as ready:
         yield ready
 
 
 @pytest.fixture
-def pinned(ready: default_server.Ready, tmp_path: Path) -> Path:
-    """Where the other gateway has that server's certificate."""
+def pinned(ready: default_server.PreparedServer, tmp_path: Path) -> Path:
+    """The path of the peer's pinned copy of the server's certificate."""
     path = tmp_path / "peer.crt"
     path.write_text(ready.credentials.certificate)
     return path
 
 
 @pytest.fixture
-def open_to_peer(ready: default_server.Ready) -> Iterator[psycopg.Connection[Any]]:
-    """The agent's own connection, with the peer let in from its addresses."""
+def open_to_peer(ready: default_server.PreparedServer) -> Iterator[psycopg.Connection[Any]]:
+    """The agent's connection, after the peer has been admitted from its addresses."""
     with psycopg.connect(ready.credentials.dsn, autocommit=True) as connection:
         set_access(connection, default_server.PEER, password=default_server.PASSWORD)
         yield connection
@@ -148,7 +148,7 @@ def open_to_peer(ready: default_server.Ready) -> Iterator[psycopg.Connection[Any
 
 
 def reset_server_settings(server: PostgresServer) -> None:
-    """Undo ``ALTER SYSTEM`` and ``ALTER DATABASE``, so that no write waits for a peer any more and none is ended, and
+    """Undo ``ALTER SYSTEM`` and ``ALTER DATABASE``, and restore the initial access rules.
     let in who was let in at first.
     """
     (server.data / "pg_hba.conf").write_bytes((server.directory / "pg_hba.conf").read_bytes())

@@ -17,7 +17,7 @@ import pytest
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.config import Credentials
-from flask_hsmx_cluster.replication.prepare.access import parse_addresses, peer_dsn
+from flask_hsmx_cluster.replication.prepare.access import build_peer_dsn, parse_addresses
 from flask_hsmx_cluster.replication.prepare.prepare import Preparation, prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 from sample_app.lab.postgres import PostgresServer, free_port
@@ -25,7 +25,7 @@ from sample_app.lab.postgres import PostgresServer, free_port
 #: The firmware's database.
 DATABASE = "hsmx"
 PASSWORD = "a 'secret' \\ of the pair"
-#: The server's own addresses on its links, and the other gateway's.
+#: The server's link addresses, and the peer's.
 LINKS = ("127.0.0.1", "127.0.0.3")
 PEER = ("127.0.0.1", "127.0.0.2")
 STRANGER = "127.0.0.9"
@@ -33,7 +33,7 @@ WITHIN_S = 30
 
 
 @dataclass
-class Ready:
+class PreparedServer:
     """A server as ``initdb`` leaves it, then prepared, then restarted."""
 
     server: PostgresServer
@@ -47,14 +47,14 @@ class Ready:
         return self.first.credentials
 
     def dsn(self, certificate: Path, **changes: Any) -> str:
-        """Connection string of the other gateway, as it would be on this machine."""
-        base = peer_dsn(["127.0.0.1"], self.server.port, DATABASE, PASSWORD, str(certificate))
+        """The peer's connection string for this server."""
+        base = build_peer_dsn(["127.0.0.1"], self.server.port, DATABASE, PASSWORD, str(certificate))
         return make_conninfo(base, **changes)
 
 
 @contextmanager
-def prepared(servers_directory: Path) -> Iterator[Ready]:
-    """Give such a server."""
+def start_prepared_server(servers_directory: Path) -> Iterator[PreparedServer]:
+    """Start, prepare and restart a default server, and yield it."""
     server = PostgresServer(servers_directory / "stock", addresses=["localhost"], port=free_port())
     server.create()
     try:
@@ -73,14 +73,14 @@ def prepared(servers_directory: Path) -> Iterator[Ready]:
         log = server.log()
         server.stop()
         server.start()
-        yield Ready(server, before, first, again, log)
+        yield PreparedServer(server, before, first, again, log)
     finally:
         server.remove()
 
 
 @contextmanager
 def proxy_from(source: str, port: int) -> Iterator[int]:
-    """Give a port whose connections reach the server's port from another address; bytes pass unchanged."""
+    """Yield a proxy port that forwards connections to the server from another source address."""
 
     def carry(inner: socket.socket) -> None:
         with (
@@ -109,7 +109,7 @@ def proxy_from(source: str, port: int) -> Iterator[int]:
         thread.join(WITHIN_S)
 
 
-def refused(dsn: str, **parameters: Any) -> str:
+def get_connection_error(dsn: str, **parameters: Any) -> str:
     """Return why the server or the driver refuses a connection."""
     with pytest.raises(psycopg.OperationalError) as caught:
         psycopg.connect(dsn, connect_timeout=5, **parameters).close()
@@ -123,5 +123,5 @@ def eventually(condition: Callable[[], bool]) -> bool:
     return met
 
 
-def hba(server: PostgresServer) -> Path:
+def read_hba(server: PostgresServer) -> Path:
     return server.data / "pg_hba.conf"

@@ -12,15 +12,15 @@ from flask_hsmx_cluster.replication.failover.promotion import Fork
 from flask_hsmx_cluster.replication.failover.sequences import Sequences
 from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_one
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
-from flask_hsmx_cluster.replication.scope.scope import Scope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import BY_PASSWORD, FOLLOWER, PASSWORD
 
 NODE_IDS = ("a" * 32, "b" * 32)
-#: What is waited for here happens within a second; on a machine under load, within this time, s.
+#: Timeout of the waits, s. They take under a second unless the machine is loaded.
 TIMEOUT_S = 60.0
 
 
@@ -29,7 +29,7 @@ def boot_time_s() -> float:
 
 
 def wait_until(happened: Callable[[], object]) -> None:
-    """Wait for something; an error if it does not happen within :data:`TIMEOUT_S`."""
+    """Wait for a condition; fail if it is not met within :data:`TIMEOUT_S`."""
     deadline = time.monotonic() + TIMEOUT_S
     while not happened():
         if time.monotonic() > deadline:
@@ -38,10 +38,10 @@ def wait_until(happened: Callable[[], object]) -> None:
 
 
 class GatewayDatabase:
-    """A gateway whose database is ready to be active or passive; it is neither yet.
+    """A gateway database that is set up for a cluster, but has no role yet.
 
     :param tables: SQL that makes the host's tables.
-    :param guarded: with the guard on the shared tables.
+    :param guarded: with the write fence on the shared tables.
     """
 
     def __init__(
@@ -60,18 +60,18 @@ class GatewayDatabase:
         self.connect()
 
     def connect(self) -> None:
-        """Do what a replicator does that is told its set-up, also after the server was restarted."""
+        """Connect and set up the database as a replicator does. Also works after a server restart."""
         self.connection = connect(self.server.dsn, quiet=True)
         self.promoter = connect(self.server.dsn, quiet=True)
-        make_roles(self.connection, [])
-        self.connection.execute("SET search_path = public")  # tests write as the host does, too
+        create_roles(self.connection, [])
+        self.connection.execute("SET search_path = public")  # tests also write as the host's user
         schema.install(self.connection, self.node_id, self.peer_id)
         subscriptions.publish(self.connection, self.scope)
-        for statement in mirror_trigger_sql(self.scope):
+        for statement in build_mirror_trigger_sql(self.scope):
             self.connection.execute(statement.encode())
         if self._guarded:
             write_fence.arm(self.connection, self.scope)
-        subscriptions.make_slots(self.connection, self.scope, self.peer_id)
+        subscriptions.create_slots(self.connection, self.scope, self.peer_id)
         self.sequences = Sequences(self.connection, self.scope)
 
     def close(self) -> None:
@@ -81,7 +81,7 @@ class GatewayDatabase:
     @property
     def slot(self) -> str:
         """The slot from which the other gateway's synchronous subscription reads."""
-        return subscriptions.slot_of(SUBSCRIPTION, self.peer_id)
+        return subscriptions.get_slot_name(SUBSCRIPTION, self.peer_id)
 
     def promote(self, term: int, lease_s: float = 1000) -> Fork:
         fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
@@ -91,7 +91,7 @@ class GatewayDatabase:
     def follow(self, active: GatewayDatabase, role: str = FOLLOWER) -> None:
         """Subscribe to the other gateway, and wait until both streams run.
 
-        :param role: as whom; the cluster's own is let in by no rule of a server that was set up for a cluster.
+        :param role: the role that logs in.
         """
         subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
         if role != FOLLOWER:
@@ -99,7 +99,10 @@ class GatewayDatabase:
             active.connection.execute(by_password.encode())
         conninfo = make_conninfo(active.server.dsn, user=role, password=PASSWORD)
         subscriptions.subscribe(self.connection, conninfo, self.scope, self.node_id)
-        slots = [subscriptions.slot_of(name, self.node_id) for name in subscriptions.subscriptions(self.scope)]
+        slots = [
+            subscriptions.get_slot_name(name, self.node_id)
+            for name in subscriptions.list_subscription_names(self.scope)
+        ]
         streaming = (
             "SELECT count(*) FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid "
             "WHERE r.state = 'streaming' AND s.slot_name = ANY(%s)"
@@ -107,7 +110,7 @@ class GatewayDatabase:
         wait_until(lambda: fetch_one(active.connection, streaming, slots) == len(slots))
 
     def be_synchronous(self) -> None:
-        """Let commits wait for the other gateway."""
+        """Make commits wait for the peer."""
         commit_mode.set_standby_name(self.connection, SUBSCRIPTION)
         wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
 
@@ -118,11 +121,11 @@ class GatewayDatabase:
 
     def maintain_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
-        promotion.warm_up(self.promoter, self.sequences)
+        promotion.warm_up_promotion(self.promoter, self.sequences)
         subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
-        subscriptions.streams(self.connection)
+        subscriptions.read_subscription_states(self.connection)
 
     def wait_for(self, active: GatewayDatabase) -> None:
-        """Wait until everything that the active one has written is applied here."""
+        """Wait until all writes of the active gateway are applied here."""
         if not promotion.wait_for_confirmation(active.connection, active.slot, TIMEOUT_S):
             raise TimeoutError("not confirmed")

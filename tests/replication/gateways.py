@@ -11,14 +11,14 @@ from psycopg.conninfo import make_conninfo
 from flask_hsmx_cluster.replication.failover import promotion, subscriptions
 from flask_hsmx_cluster.replication.failover.promotion import Fork
 from flask_hsmx_cluster.replication.failover.sequences import Sequences
-from flask_hsmx_cluster.replication.postgres.catalog import shared_tables
+from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_one
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.resync.rejoin import RejoinResult, rejoin
 from flask_hsmx_cluster.replication.resync.verify import VerifyResult, verify
-from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
@@ -64,7 +64,7 @@ class Gateway:
         self.connection = connect(server.dsn)
 
     def execute(self, statement: str, *parameters: object) -> list[tuple[Any, ...]]:
-        self.connection.execute("SET search_path = public")  # as the host's own sessions have it
+        self.connection.execute("SET search_path = public")  # the same setting as in the host's sessions
         try:
             cursor = self.connection.execute(statement.encode(), parameters or None)
             return cursor.fetchall() if cursor.description else []
@@ -72,7 +72,7 @@ class Gateway:
             self.connection.execute("RESET search_path")
 
     def restart(self) -> None:
-        """Lose power, and come back."""
+        """Simulate a power cut, and restart the server."""
         self.connection.close()
         self.server.kill()
         self.server.start()
@@ -92,16 +92,18 @@ class TwoGateways:
         self.term = 1
         for own, other in ((self.a, self.b), (self.b, self.a)):
             own.execute(tables)
-            make_roles(own.connection, [])
+            create_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
-            self.scope = scope = table_checks.present_scope(own.connection, declared)
+            self.scope = scope = table_checks.restrict_to_existing(own.connection, declared)
             subscriptions.publish(own.connection, scope)
-            for statement in mirror_trigger_sql(scope):
+            for statement in build_mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())
-            subscriptions.make_slots(own.connection, scope, other.id)
+            subscriptions.create_slots(own.connection, scope, other.id)
         subscriptions.subscribe(self.b.connection, self.conninfo(self.a), scope, self.b.id)
         publications = sum(subscriptions.PUBLICATIONS_OF.values(), ())
-        subscriptions.record_followed(self.b.connection, shared_tables(self.a.connection, publications).values())
+        subscriptions.record_synced_tables(
+            self.b.connection, read_shared_tables(self.a.connection, publications).values()
+        )
 
     def close(self) -> None:
         self.a.connection.close()
@@ -120,8 +122,11 @@ class TwoGateways:
                     active.connection,
                     "SELECT count(*) = %s FROM pg_replication_slots WHERE slot_name = ANY(%s) AND active "
                     "AND confirmed_flush_lsn >= %s::pg_lsn",
-                    len(subscriptions.subscriptions(self.scope)),
-                    [subscriptions.slot_of(name, passive.id) for name in subscriptions.subscriptions(self.scope)],
+                    len(subscriptions.list_subscription_names(self.scope)),
+                    [
+                        subscriptions.get_slot_name(name, passive.id)
+                        for name in subscriptions.list_subscription_names(self.scope)
+                    ],
                     position,
                 )
             ),
@@ -130,14 +135,14 @@ class TwoGateways:
         )
 
     def promote(self, new: Gateway, old: Gateway) -> Fork:
-        """Let a gateway take over, whatever the other one does."""
+        """Promote a gateway, regardless of the peer's state."""
         self.term += 1
         fork = promotion.promote(new.connection, Sequences(new.connection, self.scope), self.term, 1e9)
         promotion.complete_promotion(new.connection, self.scope, old.id)
         return fork
 
     def rejoin(self, own: Gateway, active: Gateway, fork: Fork, **parameters: Any) -> RejoinResult:
-        access.grant_shared(active.connection)
+        access.grant_peer_privileges(active.connection)
         with connect(active.server.dsn) as peer:
             peer.execute(f"SET ROLE {PEER_ROLE}")
             return rejoin(self.between(own, peer, active), self.scope, fork, **parameters)

@@ -22,8 +22,8 @@ def guarded(statement: str) -> str:
 
 
 @dataclass
-class History:
-    """The first step creates the tables. Each method below adds the steps of one kind of change.
+class MigrationHistory:
+    """A generated series of migrations. The first step creates the tables; each method adds one kind of change.
 
     :param columns: the names of the columns for e-mail address and price, after each step.
     """
@@ -35,7 +35,7 @@ class History:
     kinds: list[str] = field(default_factory=list)
 
     @classmethod
-    def draw(cls, random: Random) -> History:
+    def draw(cls, random: Random) -> MigrationHistory:
         history = cls(random)
         changes = (
             *(history.add_column, history.drop_column, history.rename_column, history.move_column),
@@ -73,7 +73,7 @@ class History:
         self.columns.append((mail or self._mail, price or self._price))
 
     def _data(self, statement: str) -> str:
-        """Return a data step as a host writes it that knows of the cluster, or one that does not."""
+        """Return a data migration step, written either with or without awareness of the cluster."""
         return self.random.choice((guarded, guarded, sql))(statement)
 
     def add_column(self) -> None:

@@ -38,7 +38,7 @@ class Hosted(TwoGateways):
     @staticmethod
     def conninfo(gateway: Gateway) -> str:
         gateway.execute(f"GRANT {BY_PASSWORD} TO {PEER_ROLE}; ALTER ROLE {PEER_ROLE} PASSWORD '{PASSWORD}'")
-        access.grant_shared(gateway.connection)
+        access.grant_peer_privileges(gateway.connection)
         return make_conninfo(gateway.server.dsn, user=PEER_ROLE, password=PASSWORD)
 
     def between(self, own: Gateway, peer: Connection, active: Gateway) -> Gateways:
@@ -65,19 +65,19 @@ class Hosted(TwoGateways):
             follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
 
     def renew(self, declared: Scope) -> None:
-        """Do what both agents do when their checks have found a migration."""
+        """Renew publications and write fences, as both agents do when their checks detect a migration."""
         for gateway in (self.a, self.b):
-            self.scope = table_checks.present_scope(gateway.connection, declared)
+            self.scope = table_checks.restrict_to_existing(gateway.connection, declared)
             subscriptions.publish(gateway.connection, self.scope)
             write_fence.arm(gateway.connection, self.scope)
-            access.grant_shared(gateway.connection)
+            access.grant_peer_privileges(gateway.connection)
 
     def migrate(self, statements: str) -> None:
         for gateway in (self.b, self.a):
             self.app(gateway, statements)
 
     def arrives(self, query: str, rows: list[tuple[Any, ...]]) -> None:
-        """Wait until gateway ``b`` gives this answer."""
+        """Wait until a query on gateway ``b`` returns the expected result."""
         wait_for(
             lambda: self.b.execute(query) == rows, why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}"
         )

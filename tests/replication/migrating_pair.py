@@ -22,7 +22,7 @@ from flask_hsmx_cluster.replication.migration import migrator
 from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
 from flask_hsmx_cluster.replication.migration.manager import MigrationManager
 from flask_hsmx_cluster.replication.peer_api import GetPeerForkPoint
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import migration_triggers
@@ -41,7 +41,7 @@ STALLED_S = 1.0
 
 
 class Interrupted(Exception):
-    """The command has died, and ends nothing."""
+    """Simulates the death of the migrate command, without any cleanup."""
 
 
 class Gateway:
@@ -102,7 +102,7 @@ class Gateway:
             self.server.dsn, self.name * 32, replace(peer, name=self.other.name), self.scope, self.name
         )
         self.replicator = Replicator()
-        self.replicator._admit = lambda *_: None  # these servers have no TLS, and let the follower in as they are
+        self.replicator._admit = lambda *_: None  # these test servers have no TLS, and already admit the follower
         self.replicator.configure(self.setup, keep_lease=False)
         dsn = make_conninfo(self.other.server.dsn, user=FOLLOWER, password=PASSWORD)
         self.replicator._peer_dsn = self.replicator._peer_here = dsn
@@ -145,7 +145,7 @@ class Gateway:
     def migrate(
         self, history: Migrations, in_place: bool = False, at: Callable[[str], None] = lambda _phase: None
     ) -> StepResult:
-        """Take the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
+        """Run the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
         ticket = secrets.token_hex(16)
 
         def step(name: Step) -> StepResult:
@@ -187,7 +187,7 @@ class MigratingPair:
         for gateway in (self.a, self.b):
             gateway.migrate_by_hand(history, "1")
             with gateway.server.connect() as connection:
-                make_roles(connection, [])
+                create_roles(connection, [])
             gateway.start()
         self._promote(self.a)
         self.a.sql(f"UPDATE hsmx_cluster.node SET joined_system = '{self.b.system}'", user="postgres")
@@ -207,7 +207,7 @@ class MigratingPair:
         gateway.ask("promote", term=self._term, until_s=boot_time_s() + 3600)
         gateway.ask("tend_active")
 
-    def let_time_pass(self) -> None:
+    def expire_deadlines(self) -> None:
         """Let a migration or a pause expire."""
         self._skew_s += RENEW_TIMEOUT_S + 1
         for gateway in (self.a, self.b):
@@ -227,7 +227,9 @@ class MigratingPair:
 
     def _has_lost_slots(self) -> bool:
         connection = self.active.replicator.connection()
-        lost = subscriptions.lost(connection, subscriptions.slot_of("hsmx_cluster", self.passive.name * 32))
+        lost = subscriptions.is_slot_lost(
+            connection, subscriptions.get_slot_name("hsmx_cluster", self.passive.name * 32)
+        )
         if lost:  # as the passive gateway's flush control does within a second
             subscriptions.pause(self.passive.replicator.connection())
         return lost
@@ -246,7 +248,7 @@ class MigratingPair:
         return False
 
     def settle(self) -> str:
-        """Do what the agents' jobs do until nothing is left; return why the passive gateway lacks rows."""
+        """Run the agents' periodic jobs until nothing changes; return why the passive gateway lacks rows."""
         self.active.check()
         for _ in range(6):
             if error := self.follow():

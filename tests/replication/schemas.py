@@ -8,7 +8,7 @@ from random import Random
 
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
-#: Many are names that a query may use for itself.
+#: Many of these names could collide with aliases in the cluster's queries.
 NAMES = (
     "id",
     "t",
@@ -40,7 +40,7 @@ NAMES = (
     "$$",
     "x" * 63,
 )
-#: As the superuser. The app's path has the schemas of extensions and functions.
+#: SQL that is run as the superuser. The app's search path includes the schemas of extensions and functions.
 EXTENSIONS = """
 CREATE SCHEMA ext; GRANT USAGE ON SCHEMA ext TO hsmx;
 CREATE EXTENSION ltree SCHEMA ext; CREATE EXTENSION citext; ALTER ROLE hsmx SET search_path = public, ext;
@@ -89,7 +89,7 @@ OTHER = {
     "mood[]": "'{good,bad}'",
     "varchar": "(SELECT string_agg(md5(i::text || #), '') FROM generate_series(1, 300) AS i)",  # stored out of line
 }
-#: Defaults with which two servers write and read values differently.
+#: Session defaults with which two servers format and parse values differently.
 SETTINGS = (
     "DateStyle = 'SQL, DMY'",
     "TimeZone = 'Asia/Kolkata'",
@@ -110,7 +110,7 @@ def value(kind: str, number: int) -> str:
 
 @dataclass
 class Table:
-    """One table. Its column ``tag`` tells the test which row is which.
+    """A generated table. Its column ``tag`` identifies each row for the test.
 
     :param columns: the types of those that the app writes, by quoted name; ``key``: those that identify a row.
     :param shared: SQL for the shared values of a row; ``swapped``: the same on the other gateway.
@@ -130,7 +130,7 @@ class Table:
 
 
 class Schema:
-    """Some tables, and statements that write to them."""
+    """A generated set of tables, and statements that write to them."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)

@@ -54,14 +54,14 @@ def two_gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]
     b.close()
 
 
-def client(gateway: GatewayDatabase, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
+def connect_as_host(gateway: GatewayDatabase, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
     """Connect as the host's firmware does: a plain user, who owns the tables."""
     return gateway.server.connect(user=OWNER, **parameters)
 
 
-def rows(gateway: GatewayDatabase, query: str) -> list[tuple[Any, ...]]:
+def read_rows(gateway: GatewayDatabase, query: str) -> list[tuple[Any, ...]]:
     return gateway.connection.execute(query.encode()).fetchall()
 
 
-def contents(gateway: GatewayDatabase) -> dict[str, list[tuple[Any, ...]]]:
-    return {name: rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}
+def read_contents(gateway: GatewayDatabase) -> dict[str, list[tuple[Any, ...]]]:
+    return {name: read_rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}

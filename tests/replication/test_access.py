@@ -13,35 +13,35 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PUBLICATION
 from flask_hsmx_cluster.replication.prepare.access import (
-    admitted_addresses,
     drop_access,
-    grant_shared,
+    grant_peer_privileges,
     pin_certificate,
+    read_admitted_addresses,
     set_access,
 )
-from flask_hsmx_cluster.replication.prepare.server_certificate import new_certificate
+from flask_hsmx_cluster.replication.prepare.server_certificate import create_certificate
 
 from .conftest import Pair, plant_invalid_certificates
-from .default_server import STRANGER, Ready, eventually, proxy_from, refused
+from .default_server import STRANGER, PreparedServer, eventually, get_connection_error, proxy_from
 
 
-def test_agent_role_can_log_in_only_over_the_unix_socket(ready: Ready) -> None:
+def test_agent_role_can_log_in_only_over_the_unix_socket(ready: PreparedServer) -> None:
     psycopg.connect(ready.credentials.dsn).close()
     for sslmode in ("require", "disable"):
-        why = refused(ready.credentials.dsn, host="127.0.0.1", sslmode=sslmode)
+        why = get_connection_error(ready.credentials.dsn, host="127.0.0.1", sslmode=sslmode)
         assert "pg_hba.conf rejects connection" in why
-    assert "pg_hba.conf rejects connection" in refused(ready.credentials.dsn, dbname="postgres")
-    assert "password authentication failed" in refused(ready.credentials.dsn, password="guessed")
+    assert "pg_hba.conf rejects connection" in get_connection_error(ready.credentials.dsn, dbname="postgres")
+    assert "password authentication failed" in get_connection_error(ready.credentials.dsn, password="guessed")
 
 
 @pytest.mark.parametrize("host", ["", "127.0.0.1"])
-def test_apply_role_cannot_log_in(ready: Ready, host: str) -> None:
+def test_apply_role_cannot_log_in(ready: PreparedServer, host: str) -> None:
     where = {"host": host} if host else {}
-    assert "pg_hba.conf rejects connection" in refused(ready.credentials.dsn, user=APPLY_ROLE, **where)
+    assert "pg_hba.conf rejects connection" in get_connection_error(ready.credentials.dsn, user=APPLY_ROLE, **where)
 
 
 def test_peer_role_logs_in_with_tls_from_its_address(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     with psycopg.connect(ready.dsn(pinned)) as connection:
         assert connection.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").fetchone() == (True,)
@@ -52,19 +52,24 @@ def test_peer_role_logs_in_with_tls_from_its_address(
 
 
 def test_certificates_in_the_home_directory_are_ignored(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ready: PreparedServer,
+    open_to_peer: psycopg.Connection[Any],
+    pinned: Path,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A service's home may be closed to it, or hold certificates of the host's."""
+    """A service's home directory may be inaccessible, or hold the host's certificates."""
     plant_invalid_certificates(tmp_path / "home")
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     psycopg.connect(ready.dsn(pinned)).close()
-    assert "certificate" in refused(make_conninfo(ready.dsn(pinned), sslcert=""))  # as it was without a word
+    # Without the cluster's sslcert option, libpq reads the home directory.
+    assert "certificate" in get_connection_error(make_conninfo(ready.dsn(pinned), sslcert=""))
 
 
 def test_fast_keepalives_are_set_on_connections_to_the_peer(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
-    """A rejoin, a comparison or a check waited for two hours, and meanwhile no other one began."""
+    """Without them a rejoin, a comparison or a check would hang for two hours, and block the next one."""
     with psycopg.connect(ready.dsn(pinned)) as connection, socket.socket(fileno=os.dup(connection.fileno())) as its:
         on = its.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
         idle, every, times = (
@@ -76,30 +81,30 @@ def test_fast_keepalives_are_set_on_connections_to_the_peer(
 
 
 def test_peer_role_is_refused_from_other_clients(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path
 ) -> None:
     rejected = "pg_hba.conf rejects"
     with proxy_from(STRANGER, ready.server.port) as port:
-        assert rejected in refused(ready.dsn(pinned, port=port))
-    assert rejected in refused(ready.dsn(pinned, sslmode="disable", channel_binding="disable"))
-    assert rejected in refused(ready.dsn(pinned, dbname="postgres"))
-    assert rejected in refused(ready.dsn(pinned), replication="true")
+        assert rejected in get_connection_error(ready.dsn(pinned, port=port))
+    assert rejected in get_connection_error(ready.dsn(pinned, sslmode="disable", channel_binding="disable"))
+    assert rejected in get_connection_error(ready.dsn(pinned, dbname="postgres"))
+    assert rejected in get_connection_error(ready.dsn(pinned), replication="true")
     local = {"host": str(ready.server.directory), "channel_binding": "disable", "sslmode": "disable"}
-    assert rejected in refused(ready.dsn(pinned, **local))
-    assert "password authentication failed" in refused(ready.dsn(pinned, password="guessed"))
+    assert rejected in get_connection_error(ready.dsn(pinned, **local))
+    assert "password authentication failed" in get_connection_error(ready.dsn(pinned, password="guessed"))
     other = tmp_path / "other.crt"
-    other.write_bytes(new_certificate()[0])
-    assert "certificate verify failed" in refused(ready.dsn(other))
+    other.write_bytes(create_certificate()[0])
+    assert "certificate verify failed" in get_connection_error(ready.dsn(other))
 
 
-def test_peer_role_is_refused_before_pairing(ready: Ready, pinned: Path) -> None:
+def test_peer_role_is_refused_before_pairing(ready: PreparedServer, pinned: Path) -> None:
     with ready.server.connect() as connection:
-        assert admitted_addresses(connection) == ()
-    assert "pg_hba.conf rejects" in refused(ready.dsn(pinned))
+        assert read_admitted_addresses(connection) == ()
+    assert "pg_hba.conf rejects" in get_connection_error(ready.dsn(pinned))
 
 
 def test_sessions_end_when_their_address_is_no_longer_allowed(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], pinned: Path
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     with proxy_from("127.0.0.2", ready.server.port) as port:
         kept = psycopg.connect(ready.dsn(pinned))
@@ -113,11 +118,11 @@ def test_sessions_end_when_their_address_is_no_longer_allowed(
             kept.execute("SELECT 1")
         kept.close()
         ended.close()
-    assert "pg_hba.conf rejects" in refused(ready.dsn(pinned))
+    assert "pg_hba.conf rejects" in get_connection_error(ready.dsn(pinned))
 
 
 def test_subscription_works_with_a_pinned_certificate_and_reads_only_published_tables(
-    ready: Ready, pair: Pair, open_to_peer: psycopg.Connection[Any], pinned: Path
+    ready: PreparedServer, pair: Pair, open_to_peer: psycopg.Connection[Any], pinned: Path
 ) -> None:
     for server in (ready.server, pair.b):
         with server.connect() as connection:
@@ -125,7 +130,7 @@ def test_subscription_works_with_a_pinned_certificate_and_reads_only_published_t
     open_to_peer.execute("CREATE TABLE licence (id int PRIMARY KEY)")
     open_to_peer.execute("INSERT INTO voucher VALUES (1)")
     open_to_peer.execute(f"CREATE PUBLICATION {PUBLICATION} FOR TABLE voucher (id)")
-    grant_shared(open_to_peer)
+    grant_peer_privileges(open_to_peer)
     with psycopg.connect(ready.dsn(pinned), autocommit=True) as peer:
         assert peer.execute("SELECT id FROM voucher").fetchall() == [(1,)]
         for query in ("SELECT own FROM voucher", "SELECT * FROM licence", "DELETE FROM voucher", "CREATE TABLE x ()"):

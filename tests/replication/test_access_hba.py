@@ -13,11 +13,13 @@ from flask_hsmx_cluster.replication.prepare.access import MAX_ADDRESSES, drop_ac
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 
-from .default_server import DATABASE, PEER, Ready, eventually, hba, proxy_from, refused
+from .default_server import DATABASE, PEER, PreparedServer, eventually, get_connection_error, proxy_from, read_hba
 
 
-def test_the_operators_lines_stay_as_they_are(ready: Ready, open_to_peer: psycopg.Connection[Any]) -> None:
-    path = hba(ready.server)
+def test_operator_lines_in_pg_hba_conf_are_preserved(
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any]
+) -> None:
+    path = read_hba(ready.server)
     block, mark, rest = path.read_bytes().partition(b"# hsmx_cluster: end.\n")
     path.write_bytes(block + mark + b"host all all 127.0.0.9/32 trust \\\n # odd\n" + rest)
     with_more = path.read_bytes().partition(mark)[2]
@@ -25,18 +27,18 @@ def test_the_operators_lines_stay_as_they_are(ready: Ready, open_to_peer: psycop
     assert path.read_bytes().partition(mark)[2] == with_more
     assert path.read_bytes().startswith(b"# hsmx_cluster: begin.")
     assert b'hostssl "hsmx" "hsmx_cluster_peer" ::1/128 scram-sha-256\n' in path.read_bytes()
-    # The line lets everybody in from there without a password, but not in our roles.
+    # This line admits every role from that address without a password, except the cluster's roles.
     with proxy_from("127.0.0.9", ready.server.port) as port:
         psycopg.connect(host="127.0.0.1", port=port, user="postgres", dbname=DATABASE).close()
-        assert "rejects" in refused(ready.credentials.dsn, host="127.0.0.1", port=port)
+        assert "rejects" in get_connection_error(ready.credentials.dsn, host="127.0.0.1", port=port)
     findings = check(open_to_peer)
     assert [(finding.key, finding.blocking) for finding in findings] == [("database_open", False)]
     path.write_bytes(block + mark + rest)
 
 
 @pytest.mark.parametrize("damage", ["begin", "end", "twice", "moved"])
-def test_an_edited_block_is_refused(ready: Ready, open_to_peer: psycopg.Connection[Any], damage: str) -> None:
-    path = hba(ready.server)
+def test_edited_hba_block_is_refused(ready: PreparedServer, open_to_peer: psycopg.Connection[Any], damage: str) -> None:
+    path = read_hba(ready.server)
     good = path.read_bytes()
     block, mark, rest = good.partition(b"# hsmx_cluster: end.\n")
     path.write_bytes(
@@ -54,17 +56,17 @@ def test_an_edited_block_is_refused(ready: Ready, open_to_peer: psycopg.Connecti
     path.write_bytes(good)
 
 
-def test_block_is_reverted_if_the_server_parses_it_differently(
-    ready: Ready, open_to_peer: psycopg.Connection[Any]
+def test_hba_block_is_reverted_if_the_server_parses_it_differently(
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any]
 ) -> None:
-    """Without TLS a line for TLS can never match: PostgreSQL reports it as an error."""
-    good = hba(ready.server).read_bytes()
+    """On a server without TLS, PostgreSQL reports a ``hostssl`` line as an error."""
+    good = read_hba(ready.server).read_bytes()
     open_to_peer.execute("ALTER SYSTEM SET ssl = off")
     open_to_peer.execute("SELECT pg_reload_conf()")
     assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("off",))
     with pytest.raises(DatabaseFailure, match="SSL is disabled"):
         set_access(open_to_peer, ["127.0.0.2"])
-    assert hba(ready.server).read_bytes() == good
+    assert read_hba(ready.server).read_bytes() == good
     open_to_peer.execute("ALTER SYSTEM SET ssl = on")
     open_to_peer.execute("SELECT pg_reload_conf()")
     assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("on",))
@@ -92,15 +94,15 @@ def test_block_is_reverted_if_the_server_parses_it_differently(
     ],
 )
 def test_hostile_addresses_are_refused(
-    ready: Ready, open_to_peer: psycopg.Connection[Any], addresses: list[str]
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], addresses: list[str]
 ) -> None:
-    before = hba(ready.server).read_bytes()
+    before = read_hba(ready.server).read_bytes()
     with pytest.raises(RequestRefused):
         set_access(open_to_peer, addresses)
     if addresses:
         with pytest.raises(RequestRefused):
             prepare(open_to_peer, addresses)
-    assert hba(ready.server).read_bytes() == before
+    assert read_hba(ready.server).read_bytes() == before
 
 
 @pytest.mark.parametrize("name", ['a"b', "a\nb", "/.*", "@file", "+all", "a\\", "x" * 64, "", "a,b", "a#b"])
@@ -110,13 +112,13 @@ def test_hostile_names_of_databases_are_refused(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", ["all", "replication", "sameuser", "Gäste", "a b-c.d"])
-def test_database_name_is_quoted_literally(ready: Ready, name: str) -> None:
+def test_database_name_is_quoted_literally(ready: PreparedServer, name: str) -> None:
     with ready.server.connect() as connection:
         connection.execute(f'CREATE DATABASE "{name}"')
     try:
         with ready.server.connect(dbname=name) as connection:
             set_access(connection, PEER)
-            assert "rejects" in refused(ready.credentials.dsn)
+            assert "rejects" in get_connection_error(ready.credentials.dsn)
             psycopg.connect(ready.credentials.dsn, dbname=name).close()
     finally:
         with ready.server.connect() as connection:

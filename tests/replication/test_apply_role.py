@@ -113,7 +113,7 @@ def test_apply_role_has_no_other_privileges(gateways: tuple[GatewayDatabase, Gat
         "hotel.point",
         "hotel.stay",
         "hotel.stay_low",
-        "hsmx_cluster.commit_check",  # where whoever writes leaves a row to be checked
+        "hsmx_cluster.commit_check",  # the table in which each writer inserts a row for the commit check
         "hsmx_cluster.incarnation",
         "hsmx_cluster.sequence_position",
     ]

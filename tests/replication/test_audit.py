@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.checks import audit
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.prepare import drift, requirements
-from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
+from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, upgrade_preparation
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
@@ -42,7 +42,7 @@ STATE = """SELECT
 class Gateway:
     """A prepared server that is its own peer, and its replicator."""
 
-    ready: default_server.Ready
+    ready: default_server.PreparedServer
     replicator: Replicator
 
     def execute(self, statements: str) -> list[tuple[Any, ...]]:
@@ -81,7 +81,7 @@ class Gateway:
 
 @pytest.fixture(scope="module")
 def prepared(servers_directory: Path) -> Iterator[Gateway]:
-    with default_server.prepared(servers_directory / "audit") as ready:
+    with default_server.start_prepared_server(servers_directory / "audit") as ready:
         gateway = Gateway(ready, Replicator())
         gateway.execute(TABLES.replace("\n", " "))
         credentials = ready.credentials
@@ -136,7 +136,7 @@ def test_changed_cluster_settings_are_restored(gateway: Gateway, change: str) ->
     wait_until(gateway.peer_logs_in)
 
 
-def test_the_block_returns_to_the_head_of_pg_hba_conf_and_other_rules_stay(gateway: Gateway) -> None:
+def test_audit_moves_the_hba_block_back_to_the_top_and_keeps_other_rules(gateway: Gateway) -> None:
     with gateway.edited("pg_hba.conf", before="host all all all reject\n") as path:
         gateway.execute("SELECT pg_reload_conf()")
         wait_until(lambda: not gateway.peer_logs_in())
@@ -176,7 +176,7 @@ def test_harmful_host_setting_is_reported(gateway: Gateway, target: str, setting
         ("session_replication_role = replica", "firmware", [False]),
     ],
 )
-def test_a_setting_of_a_role_with_inherited_rights_blocks_only_if_the_host_uses_it(
+def test_harmful_role_setting_blocks_failover_only_if_the_host_uses_the_role(
     gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
 ) -> None:
     gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
@@ -201,7 +201,7 @@ def test_lower_wal_limit_is_reported_but_kept(gateway: Gateway) -> None:
         ("pg_hba.conf", "hots all all all reject"),
     ],
 )
-def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, line: str) -> None:
+def test_configuration_file_error_is_reported(gateway: Gateway, name: str, line: str) -> None:
     with gateway.edited(name, after=f"{line}\n") as path:
         text = gateway.audit()["database_configuration"]
         assert str(path) in text
@@ -219,7 +219,7 @@ def test_refused_host_login_is_reported_unless_only_the_agent_is_refused(
     assert list(findings) == keys
 
 
-def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> None:
+def test_unwritable_settings_and_missing_tls_key_are_reported(gateway: Gateway) -> None:
     settings = gateway.ready.server.data / "postgresql.auto.conf"
     settings.chmod(0o400)
     unwritable = gateway.audit()
@@ -232,9 +232,7 @@ def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> No
     assert str(key) in missing["database_configuration"]
 
 
-def test_a_login_that_only_a_failover_needs_is_named_if_it_fails(
-    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failing_login_needed_after_failover_is_reported(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "LOGIN_ALARM_AFTER_S", 0.0)
     monkeypatch.setattr(audit, "_PEER_STREAMS", "SELECT %s::text IS NOT NULL")
     server_audit = gateway.replicator.audit
@@ -256,14 +254,14 @@ def test_commit_timestamps_of_an_older_version_are_reverted_once(gateway: Gatewa
         if version == "0.1.0":
             path.unlink()
             connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
-        for remaining in (0, 1):  # the second time, the host has set it
+        for remaining in (0, 1):  # the second time, the setting is the host's own
             connection.execute("ALTER SYSTEM SET track_commit_timestamp = on")
-            bring_up_to_date(connection)
+            upgrade_preparation(connection)
             assert fetch_one(connection, configured, COMMIT_TIMESTAMPS) == remaining
         connection.execute("ALTER SYSTEM RESET track_commit_timestamp")
 
 
-def test_a_server_newer_than_those_tested_gets_a_warning(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_untested_newer_server_version_gets_a_warning(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch, connect(gateway.ready.server.dsn) as connection:
         major = connection.info.server_version // 10000
         patch.setattr(requirements, "MAX_TESTED_VERSION", major - 1)

@@ -24,20 +24,20 @@ TABLES = ("voucher", "room", "guest", "stay", "setting", "link", "log", "licence
 
 @pytest.fixture
 def gateways(pair: Pair) -> Iterator[TwoGateways]:
-    """The active gateway may write, the passive one's guard is armed, and the tables are the firmware's own."""
+    """Two gateways with tables owned by the host. The active one may write, and the passive one is fenced."""
     both = TwoGateways(pair)
     for gateway in (both.a, both.b):
         for name in TABLES:
             gateway.execute(f"ALTER TABLE {name} OWNER TO {OWNER}")
         write_fence.arm(gateway.connection, SCOPE)
         archived_copies.archive_tables(gateway.connection, [("public", "voucher")])
-    write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
+    write_fence.grant_lease(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()
 
 
 def _run(server: PostgresServer, command: str, directory: Path) -> None:
-    """Run a command as root does: PostgreSQL has no role of that name, and ``runuser`` is another system user."""
+    """Run a command as root would: PostgreSQL has no role of that name, and ``runuser`` switches the system user."""
     programs = directory / "programs"
     programs.mkdir(exist_ok=True)
     (programs / "runuser").write_text('#!/bin/sh\nexport PGUSER="$2"\nshift 3\nexec "$@"\n')
@@ -59,13 +59,13 @@ def _run(server: PostgresServer, command: str, directory: Path) -> None:
 
 
 def _commands(heading: str) -> list[str]:
-    """Return the page's commands below a heading."""
+    """Return the commands below a heading of the manual page."""
     section = PAGE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return [each.replace("firmware", DATABASE) for each in re.findall(r"```sh\n(.*?)```", section, re.DOTALL)]
 
 
 def test_host_backups_keep_working(gateways: TwoGateways, tmp_path: Path) -> None:
-    """It knows nothing of the cluster's schemas, and is made on either gateway."""
+    """The host's backup is unaware of the cluster's schemas, and may run on either gateway."""
     for gateway in (gateways.a, gateways.b):
         _run(gateway.server, f"{AS_OWNER} pg_dump {DATABASE} >all.sql", tmp_path)
     with gateways.a.server.connect() as connection:

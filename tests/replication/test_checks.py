@@ -15,12 +15,12 @@ from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
-from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, published_tables
+from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
-from flask_hsmx_cluster.replication.prepare.requirements import survey
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.prepare.requirements import survey_database
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
@@ -40,8 +40,8 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
 
 
 def compare_gateways(gateways: TwoGateways) -> list[Finding]:
-    """Compare passive b with active a."""
-    return checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
+    """Compare the schema of the passive gateway ``b`` with that of the active gateway ``a``."""
+    return checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "gw-b", "gw-a")
 
 
 def require_same(gateways: TwoGateways) -> None:
@@ -65,11 +65,11 @@ def test_equal_databases_do_not_differ(gateways: TwoGateways) -> None:
     require_same(gateways)
 
 
-def test_a_role_that_may_only_read_can_compare(gateways: TwoGateways) -> None:
+def test_read_only_role_can_compare_schemas(gateways: TwoGateways) -> None:
     gateways.a.execute("CREATE ROLE compares LOGIN")
     try:
         with connect(f"{gateways.a.server.dsn} user=compares") as peer:
-            assert checks.compare(gateways.b.connection, peer, SCOPE, "gw-b", "gw-a") == []
+            assert checks.compare_schemas(gateways.b.connection, peer, SCOPE, "gw-b", "gw-a") == []
     finally:
         gateways.a.execute("DROP ROLE compares")
 
@@ -112,15 +112,15 @@ def test_differing_types_keys_and_computed_columns_are_reported(gateways: TwoGat
 def test_apply_error_is_read_from_the_postgresql_log(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
     gateways.a.execute("INSERT INTO voucher (id, colour) VALUES (1, 'red')")
-    wait_for(lambda: 'missing replicated column: "colour"' in checks.last_failure(gateways.b.connection))
-    (stream, *_) = subscriptions.streams(gateways.b.connection)
-    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].error_count > stream.error_count)
+    wait_for(lambda: 'missing replicated column: "colour"' in checks.read_last_worker_error(gateways.b.connection))
+    (stream, *_) = subscriptions.read_subscription_states(gateways.b.connection)
+    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].error_count > stream.error_count)
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
     gateways.settle(gateways.a, gateways.b)
     assert gateways.b.execute("SELECT id, colour FROM voucher") == [(1, "red")], "nothing is lost"
 
 
-def test_only_a_workers_failure_is_taken_from_the_log() -> None:
+def test_log_parser_returns_only_replication_worker_errors() -> None:
     other = "2026-01-01 ERROR:  division by zero\n2026-01-01 STATEMENT:  SELECT 1/0\n"
     worker = (
         '2026-01-01 [7] ERROR:  duplicate key value violates unique constraint "x"\n'
@@ -131,8 +131,8 @@ def test_only_a_workers_failure_is_taken_from_the_log() -> None:
     assert checks.last_apply_error(worker + other) == 'duplicate key value violates unique constraint "x"'
 
 
-def test_a_rows_text_in_the_log_neither_hides_the_reason_nor_stops_the_replicator() -> None:
-    """A guest's text of many lines stands in DETAIL; a pattern that tries its ways through it would never end."""
+def test_log_parser_finds_the_error_despite_multiline_row_data() -> None:
+    """A multi-line value in DETAIL must not make the log pattern backtrack endlessly."""
     row = "\tHINT: HINT: DETAIL: CONTEXT:\n" * 500
     log = f'[6] ERROR:  null value in column \x1b[2J"x"\n[6] DETAIL:  Failing row contains (1, HINT: HINT:\n{row}'
     assert checks.last_apply_error(f"{log}[7] LOG:  checkpoint starting\n") == ""
@@ -149,7 +149,7 @@ BILL = "CREATE TABLE bill (id int PRIMARY KEY, sum int)"
 
 
 def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> None:
-    """PostgreSQL leaves out the changes of tables that came to a publication later, without a word."""
+    """PostgreSQL silently skips the changes of tables that were added to a publication later."""
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
@@ -175,19 +175,19 @@ def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     wait_for(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
-    subscribed = subscriptions.subscribed_tables
+    subscribed = subscriptions.read_subscribed_tables
 
     def after_leaving(*arguments: Any) -> dict[tuple[str, str], bool]:
         subscriptions.forget_subscriptions(gateways.b.connection)
         return subscribed(*arguments)
 
-    monkeypatch.setattr(subscriptions, "subscribed_tables", after_leaving)
+    monkeypatch.setattr(subscriptions, "read_subscribed_tables", after_leaving)
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
     assert gateways.b.execute("SELECT id FROM bill") == [(1,)]
 
 
-def test_unreplicated_rows_of_a_new_table_are_kept_at_the_rejoin(gateways: TwoGateways) -> None:
-    """It was in no slot: after a fail-over it stayed on one gateway, and nobody was told."""
+def test_unreplicated_rows_of_a_new_table_are_quarantined_on_rejoin(gateways: TwoGateways) -> None:
+    """Such rows are in no slot, so after a failover they would silently stay on one gateway."""
     a = gateways.a
     b = gateways.b
     for gateway in (a, b):
@@ -199,7 +199,7 @@ def test_unreplicated_rows_of_a_new_table_are_kept_at_the_rejoin(gateways: TwoGa
     a.execute("INSERT INTO bill VALUES (2, 20)")
     gateways.settle(a, b)
     fork = gateways.promote(b, a)
-    a.execute("INSERT INTO bill VALUES (4, 40)")  # this one is in its slot
+    a.execute("INSERT INTO bill VALUES (4, 40)")  # this row is in the slot
     b.execute("INSERT INTO bill VALUES (2, 21), (3, 30)")
     rejoined = gateways.rejoin(a, b, fork)
     assert rejoined.ways["hsmx_cluster"] == "replace"
@@ -211,7 +211,7 @@ def test_unreplicated_rows_of_a_new_table_are_kept_at_the_rejoin(gateways: TwoGa
     assert a.execute("SELECT * FROM bill ORDER BY id") == [(2, 21), (3, 30)]
 
 
-def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGateways) -> None:
+def test_locally_undeclared_table_is_not_overwritten(gateways: TwoGateways) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
@@ -222,7 +222,7 @@ def test_a_table_that_is_not_declared_here_is_not_overwritten(gateways: TwoGatew
 
 def test_declared_table_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
     passive = gateways.b
-    present = table_checks.present_scope(passive.connection, MORE)
+    present = table_checks.restrict_to_existing(passive.connection, MORE)
     assert present == SCOPE
     result = run_checks(passive, present, MORE)
     assert "table_missing" in keys(result.findings)
@@ -230,7 +230,7 @@ def test_declared_table_is_shared_once_a_migration_creates_it(gateways: TwoGatew
     assert not run_checks(passive, present, MORE).renew
     passive.execute(BILL)
     assert run_checks(passive, present, MORE).renew
-    assert table_checks.present_scope(passive.connection, MORE) == MORE
+    assert table_checks.restrict_to_existing(passive.connection, MORE) == MORE
 
 
 def test_declared_column_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
@@ -240,14 +240,14 @@ def test_declared_column_is_shared_once_a_migration_creates_it(gateways: TwoGate
             for table in SCOPE.tables
         )
     )
-    present = table_checks.present_scope(gateways.b.connection, declared)
+    present = table_checks.restrict_to_existing(gateways.b.connection, declared)
     assert present == SCOPE
     assert "column_missing" in keys(run_checks(gateways.b, present, declared).findings)
 
 
 def test_missing_key_column_is_reported(gateways: TwoGateways) -> None:
     wrong = Scope((TableScope("public", "guest", "shared", columns=("id", "name", "born"), key=("born",)),))
-    assert table_checks.present_scope(gateways.b.connection, wrong) == wrong
+    assert table_checks.restrict_to_existing(gateways.b.connection, wrong) == wrong
 
 
 # -- looked at again and again ---------------------------------------------------------------------------------------
@@ -255,7 +255,7 @@ def test_missing_key_column_is_reported(gateways: TwoGateways) -> None:
 
 @pytest.fixture
 def parts(pair: Pair) -> Iterator[Gateway]:
-    """A gateway with a partitioned shared table, guarded."""
+    """A gateway with a partitioned shared table that has the write fence."""
     gateway = Gateway("a", pair.a)
     gateway.execute("CREATE TABLE part (id int, day date, PRIMARY KEY (id, day)) PARTITION BY RANGE (day)")
     gateway.execute("CREATE TABLE part_1 PARTITION OF part FOR VALUES FROM ('2026-01-01') TO ('2027-01-01')")
@@ -281,12 +281,12 @@ def test_new_partition_is_unfenced_until_the_fence_is_armed(parts: Gateway) -> N
 
 
 def test_disabled_write_fence_is_armed_again(parts: Gateway) -> None:
-    parts.execute("SET session_replication_role = replica")  # a superuser's way past the event triggers
+    parts.execute("SET session_replication_role = replica")  # lets a superuser bypass the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
     assert checks.unprotected_tables(parts.connection, PARTS) == ["public.part_1"]
 
 
-def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gateway) -> None:
+def test_lost_replica_identity_is_replaced_and_unknown_trigger_is_reported(parts: Gateway) -> None:
     parts.execute("CREATE FUNCTION noop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'")
     parts.execute("CREATE TRIGGER sneaky BEFORE INSERT ON part_1 FOR EACH ROW EXECUTE FUNCTION noop()")
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
@@ -298,20 +298,20 @@ def test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding(parts: Gatew
 
 def test_retained_wal_raises_a_finding_long_before_its_limit() -> None:
     max_bytes = 4096 * MB
-    assert checks.wal_finding("reserved", max_bytes, max_bytes, "gw-a") is None
-    assert checks.wal_finding("extended", int(max_bytes * 0.61), max_bytes, "gw-a") is None
-    warning = checks.wal_finding("extended", int(max_bytes * 0.55), max_bytes, "gw-a")
+    assert checks.build_wal_finding("reserved", max_bytes, max_bytes, "gw-a") is None
+    assert checks.build_wal_finding("extended", int(max_bytes * 0.61), max_bytes, "gw-a") is None
+    warning = checks.build_wal_finding("extended", int(max_bytes * 0.55), max_bytes, "gw-a")
     assert warning is not None
     assert not warning.blocking
     assert "gw-a" in warning.text
-    critical = checks.wal_finding("extended", int(max_bytes * 0.1), max_bytes, "gw-a")
+    critical = checks.build_wal_finding("extended", int(max_bytes * 0.1), max_bytes, "gw-a")
     assert critical is not None
     assert critical.blocking
-    lost = checks.wal_finding("lost", None, max_bytes, "gw-a")
+    lost = checks.build_wal_finding("lost", None, max_bytes, "gw-a")
     assert lost is not None
     assert lost.key == "wal_kept"
     assert lost.blocking
-    assert checks.wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
+    assert checks.build_wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
 
 
 def test_retained_wal_is_measured(gateways: TwoGateways) -> None:
@@ -341,7 +341,10 @@ def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.Monkey
 
 
 def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) -> None:
-    a, b = (SurveyedDatabase.from_dict(survey(gateway.connection, MORE, [])) for gateway in (gateways.a, gateways.b))
+    a, b = (
+        SurveyedDatabase.from_dict(survey_database(gateway.connection, MORE, []))
+        for gateway in (gateways.a, gateways.b)
+    )
     assert a.system.isdigit()
     assert a.version == b.version >= 150000
     assert a.tables == b.tables
@@ -351,7 +354,7 @@ def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) ->
     finding_keys = keys(list(a.findings))
     assert {"table_missing", "database_setting", "database_access"} <= finding_keys, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
-    changed = SurveyedDatabase.from_dict(survey(gateways.b.connection, MORE, []))
+    changed = SurveyedDatabase.from_dict(survey_database(gateways.b.connection, MORE, []))
     assert [name for name in changed.tables if changed.tables[name] != b.tables[name]] == ["public.voucher"]
 
 
@@ -361,25 +364,25 @@ def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) ->
 def test_cluster_schema_is_upgraded_step_by_step(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     with connect(pair.a.dsn) as connection:
         schema.install(connection, "a" * 32, "")
-        before = schema.version(connection)
+        before = schema.read_version(connection)
         connection.execute("INSERT INTO hsmx_cluster.sequence_position VALUES ('kept', 7)")
         steps = ("ALTER TABLE hsmx_cluster.node ADD one int", "ALTER TABLE hsmx_cluster.node ADD two int DEFAULT 2")
         monkeypatch.setattr(schema, "STEPS", (*schema.STEPS, *steps))
         for _ in range(2):
             schema.install(connection, "a" * 32, "b" * 32)
-        assert schema.version(connection) == before + 2
+        assert schema.read_version(connection) == before + 2
         assert connection.execute("SELECT one, two, peer_id FROM hsmx_cluster.node").fetchone() == (None, 2, "b" * 32)
         assert fetch_one(connection, "SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = 'kept'") == 7
 
 
-def test_a_step_that_fails_leaves_the_former_version(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_schema_upgrade_step_keeps_the_previous_version(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     with connect(pair.a.dsn) as connection:
         schema.install(connection, "a" * 32, "")
-        before = schema.version(connection)
+        before = schema.read_version(connection)
         monkeypatch.setattr(schema, "STEPS", (*schema.STEPS, "ALTER TABLE hsmx_cluster.node ADD one int; SELECT 1/0"))
         with pytest.raises(DatabaseFailure, match="division by zero"):
             schema.install(connection, "a" * 32, "")
-        assert schema.version(connection) == before
+        assert schema.read_version(connection) == before
 
 
 def test_a_schema_of_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -398,7 +401,7 @@ def test_a_schema_of_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest
 def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pair) -> None:
     declared = Scope((TableScope("public", "voucher", "shared"), TableScope("public", "bill", "bulk")))
     with connect(pair.a.dsn) as connection:
-        make_roles(connection, [])
+        create_roles(connection, [])
         connection.execute("CREATE TABLE public.voucher (id int PRIMARY KEY)")
         replicator = Replicator()
         setup = ReplicatorConfig(pair.a.dsn, "a" * 32, None, declared, "gw-a")
@@ -422,7 +425,7 @@ def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pai
         assert "table_missing" not in {finding["key"] for finding in state["findings"]}
         assert {
             published.table
-            for published in published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
+            for published in read_published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
         } == {"bill"}
         assert checks.unprotected_tables(connection, declared) == []
         replicator.close()

@@ -100,17 +100,17 @@ def test_credentials_are_saved_and_loaded(tmp_path: Path) -> None:
 
 
 def test_default_dsn_uses_the_unix_socket() -> None:
-    dsn = conninfo_to_dict(commands.local_dsn("postgresql+psycopg://hsmx:pw@localhost:5433/gateway"))
+    dsn = conninfo_to_dict(commands.build_local_dsn("postgresql+psycopg://hsmx:pw@localhost:5433/gateway"))
     assert dsn == {"host": "/var/run/postgresql", "port": "5433", "dbname": "gateway", "user": "postgres"}
-    other = conninfo_to_dict(commands.local_dsn("postgresql://hsmx@/gateway?host=/run/pg"))
+    other = conninfo_to_dict(commands.build_local_dsn("postgresql://hsmx@/gateway?host=/run/pg"))
     assert other["host"] == "/run/pg"
     for url in (None, "sqlite:////tmp/x.db", "postgresql://localhost"):
         with pytest.raises(ConfigError):
-            commands.local_dsn(url)
+            commands.build_local_dsn(url)
 
 
 def test_root_connects_as_the_systems_superuser(tmp_path: Path) -> None:
-    """What the kernel tells the server about who connects."""
+    """Peer authentication uses the system user that the kernel reports."""
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:
         tmp_path.chmod(0o755)
         address = "\0hsmx-test-" + os.urandom(8).hex()

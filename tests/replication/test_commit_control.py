@@ -21,15 +21,15 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
-from .test_worker import replicator_of
+from .test_worker import build_replicator
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
 @dataclass
-class Site:
-    """Two databases, the active one's replicator, and what its test commits showed."""
+class CommitTestPair:
+    """Two databases, the active gateway's replicator, and the results of its test commits."""
 
     active: GatewayDatabase
     passive: GatewayDatabase
@@ -51,8 +51,8 @@ class Site:
         wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot).streaming)
 
 
-class Sale(threading.Thread):
-    """A commit of the host that is under way."""
+class BackgroundCommit(threading.Thread):
+    """A commit of the host that runs in the background."""
 
     def __init__(self, gateway: GatewayDatabase, number: int) -> None:
         super().__init__(daemon=True)
@@ -80,12 +80,12 @@ class Sale(threading.Thread):
 
 
 @pytest.fixture
-def site(pair: Pair) -> Iterator[Site]:
+def site(pair: Pair) -> Iterator[CommitTestPair]:
     active = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     passive = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     active.promote(1)
     passive.follow(active)
-    site = Site(active, passive, replicator_of(active), [])
+    site = CommitTestPair(active, passive, build_replicator(active), [])
     thread = threading.Thread(target=site.control.run, args=(site.reports.append,), daemon=True)
     thread.start()
     yield site
@@ -141,7 +141,7 @@ def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Obstacle) -> None:
+def test_synchronous_mode_is_reported_only_once_commits_wait(site: CommitTestPair, obstacle: Obstacle) -> None:
     with obstacle(site.active):
         site.request(True)
         wait_until(lambda: len(site.reports) >= 3)
@@ -153,34 +153,34 @@ def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Ob
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_writes_continue_while_the_commit_mode_cannot_be_changed(site: Site, obstacle: Obstacle) -> None:
+def test_writes_continue_while_the_commit_mode_cannot_be_changed(site: CommitTestPair, obstacle: Obstacle) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with obstacle(site.active):
-        earlier = Sale(site.active, 1)
+        earlier = BackgroundCommit(site.active, 1)
         earlier.wait_until_waiting()
         site.request(False)
         assert earlier.acknowledged()
-        assert Sale(site.active, 2).acknowledged()
+        assert BackgroundCommit(site.active, 2).acknowledged()
         site.wait_until_seen(waited=True)
     site.wait_until_seen(waited=False)
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_demotion_acknowledges_no_waiting_commit(site: Site, obstacle: Obstacle) -> None:
+def test_demotion_acknowledges_no_waiting_commit(site: CommitTestPair, obstacle: Obstacle) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with obstacle(site.active):
-        sale = Sale(site.active, 1)
+        sale = BackgroundCommit(site.active, 1)
         sale.wait_until_waiting()
         site.replicator.demote()
         assert not sale.acknowledged()
 
 
 @pytest.mark.parametrize("change", ["RESET ALL", "SET synchronous_standby_names = 'other'"])
-def test_changed_standby_name_is_reported_and_restored(site: Site, change: str) -> None:
+def test_changed_standby_name_is_reported_and_restored(site: CommitTestPair, change: str) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.reports.clear()
@@ -192,13 +192,13 @@ def test_changed_standby_name_is_reported_and_restored(site: Site, change: str) 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("where", ["SYSTEM", "DATABASE hsmx", "ROLE ALL"])
-def test_commit_waits_although_synchronous_commit_is_off(site: Site, where: str) -> None:
+def test_commit_waits_although_synchronous_commit_is_off(site: CommitTestPair, where: str) -> None:
     site.active.connection.execute(f"ALTER {where} SET synchronous_commit = off".encode())
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with connect(site.active.server.dsn) as connection:
-        sale = Sale(site.active, 1)
+        sale = BackgroundCommit(site.active, 1)
         sale.wait_until_waiting()
         site.control.request(connection, False)
     assert sale.acknowledged()

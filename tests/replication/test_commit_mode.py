@@ -42,8 +42,8 @@ def flushes(gateway: GatewayDatabase) -> str:
     )
 
 
-def flush_control_of(passive: GatewayDatabase, active: GatewayDatabase) -> FlushControl:
-    slots = [subscriptions.slot_of(SUBSCRIPTION, passive.node_id)]
+def build_flush_control(passive: GatewayDatabase, active: GatewayDatabase) -> FlushControl:
+    slots = [subscriptions.get_slot_name(SUBSCRIPTION, passive.node_id)]
     return FlushControl(
         lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: active.node_id
     )
@@ -53,9 +53,9 @@ def test_apply_worker_flushes_only_while_commits_are_synchronous(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a, b = gateways
-    flush_control_of(b, a).ensure_running()
+    build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
-    worker = subscriptions.streams(b.connection)[0].worker_pid
+    worker = subscriptions.read_subscription_states(b.connection)[0].worker_pid
     a.be_synchronous()
     wait_until(lambda: flushes(b) == "on")
     a.connection.execute("SET synchronous_commit = on")
@@ -63,16 +63,16 @@ def test_apply_worker_flushes_only_while_commits_are_synchronous(
     assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 1
     commit_mode.set_standby_name(a.connection, "")
     wait_until(lambda: flushes(b) == "off")
-    assert subscriptions.streams(b.connection)[0].worker_pid == worker, "the worker goes on"
+    assert subscriptions.read_subscription_states(b.connection)[0].worker_pid == worker, "the worker goes on"
 
 
 def test_flush_control_is_notified_when_commits_become_synchronous(
     gateways: tuple[GatewayDatabase, GatewayDatabase], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """In an asynchronous pair it asked twenty times a second whether they had."""
+    """Without the notification, an asynchronous pair would have to poll twenty times a second."""
     a, b = gateways
     monkeypatch.setattr(commit_mode, "SLOW_POLL_INTERVAL_S", 3600.0)
-    flush_control_of(b, a).ensure_running()
+    build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     a.be_synchronous()
     wait_until(lambda: flushes(b) == "on")
@@ -82,7 +82,7 @@ def test_flush_control_ends_with_the_subscription_and_can_be_restarted(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a, b = gateways
-    control = flush_control_of(b, a)
+    control = build_flush_control(b, a)
     control.ensure_running()
     wait_until(lambda: flushes(b) == "off")
     thread = control._thread
@@ -93,20 +93,20 @@ def test_flush_control_ends_with_the_subscription_and_can_be_restarted(
 
 
 def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """Its worker tried for ever, and the gateway was taken for one that follows."""
+    """Otherwise the apply worker would retry forever, and the gateway would count as replicating."""
     a, b = gateways
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     wait_until(lambda: not fetch_one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
     a.connection.execute("SELECT pg_drop_replication_slot(%s)", (a.slot,))
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-    flush_control_of(b, a).ensure_running()
-    wait_until(lambda: not subscriptions.streams(b.connection)[0].enabled)
+    build_flush_control(b, a).ensure_running()
+    wait_until(lambda: not subscriptions.read_subscription_states(b.connection)[0].enabled)
 
 
 def test_returning_follower_catches_up_under_continuous_writes(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
-    """Four clients without a pause are faster than one worker that flushes each commit: it never caught up."""
+    """Four busy clients are faster than an apply worker that flushes each commit."""
     a, b = gateways
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(
@@ -116,10 +116,10 @@ def test_returning_follower_catches_up_under_continuous_writes(
     with Writers(a.server.connect, "INSERT INTO voucher VALUES (%s)") as writers:
         wait_until(lambda: len(writers.acknowledged) > 5000)
         b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        flush_control_of(b, a).ensure_running()
+        build_flush_control(b, a).ensure_running()
 
         def caught_up() -> bool:
-            time.sleep(0.2)  # as often as the replicator looks
+            time.sleep(0.2)  # the replicator's polling interval
             return bool(replicator.follower_monitor.poll()["caught_up"])
 
         wait_until(caught_up)
@@ -133,11 +133,11 @@ def test_returning_follower_catches_up_under_continuous_writes(
 
 
 def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """Asynchronous by configuration: with clients that never paused, no operator's hand-over was ever accepted."""
+    """With asynchronous commits and busy clients, waiting for a flush would refuse every handover."""
     a, b = gateways
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")
     b.connection.execute("SELECT pg_reload_conf()")
-    flush_control_of(b, a).ensure_running()
+    build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     for number in range(20):
         a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))

@@ -20,7 +20,7 @@ from tests.bench.writers import Writers
 
 from .conftest import OWNER, Pair
 from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
-from .tables import client, rows
+from .tables import connect_as_host, read_rows
 
 SCOPE = Scope(
     (
@@ -43,7 +43,7 @@ CREATE TABLE some_columns (id int PRIMARY KEY, name text, load int);
 CREATE TABLE local (id serial PRIMARY KEY, v text);
 """
 FOR_EVER_MS = 3_600_000
-#: The other gateway applies some hundreds of rows in a second: fewer than four clients write that never pause.
+#: Slows the peer to some hundred rows a second, fewer than four busy clients write.
 SLOW = """
 CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.001); RETURN NEW; END $$;
 CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow();
@@ -70,15 +70,15 @@ def active(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> GatewayDatabase
     return gateways[0]
 
 
-def replicator_of(gateway: GatewayDatabase, synchronous: bool = True) -> Replicator:
+def build_replicator(gateway: GatewayDatabase, synchronous: bool = True) -> Replicator:
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, (), 0, "", "", "1234", "", "")
     replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous)
     return replicator
 
 
-def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -> bool:
-    """Return whether a statement is slowed by more than a session waits."""
+def is_throttled(connection: psycopg.Connection[tuple[object, ...]], statement: str) -> bool:
+    """Return whether a statement is delayed for longer than the session's timeout."""
     connection.execute("SET statement_timeout = '300ms'")
     try:
         connection.execute(statement.encode())
@@ -89,8 +89,8 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
     return False
 
 
-def be_slow(gateway: GatewayDatabase, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
-    write_fence.throttle(gateway.connection, ms, boot_time_s() + for_s)
+def slow_down_follower(gateway: GatewayDatabase, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
+    write_fence.throttle_writes(gateway.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
@@ -106,19 +106,19 @@ def test_shared_writes_are_delayed_while_the_throttle_is_set(active: GatewayData
         "DELETE FROM t",
         "TRUNCATE t",
     )
-    with client(active) as connection:
-        be_slow(active)
-        assert [each for each in statements if not slowed(connection, each)] == []
-        assert write_fence.renew(active.connection, 1, boot_time_s() + 1000)
-        assert slowed(connection, statements[0]), "a lease that goes on changes nothing"
-        be_slow(active, 0)
+    with connect_as_host(active) as connection:
+        slow_down_follower(active)
+        assert [each for each in statements if not is_throttled(connection, each)] == []
+        assert write_fence.renew_lease(active.connection, 1, boot_time_s() + 1000)
+        assert is_throttled(connection, statements[0]), "a lease that goes on changes nothing"
+        slow_down_follower(active, 0)
         for each in statements:
             connection.execute(each.encode())
 
 
 def test_reads_and_local_writes_are_not_delayed(active: GatewayDatabase) -> None:
-    be_slow(active)
-    with client(active) as connection:
+    slow_down_follower(active)
+    with connect_as_host(active) as connection:
         for statement in (
             "SELECT * FROM t",
             "INSERT INTO local (v) VALUES ('x')",
@@ -129,18 +129,22 @@ def test_reads_and_local_writes_are_not_delayed(active: GatewayDatabase) -> None
 
 
 def test_transaction_is_delayed_once_before_its_first_write(active: GatewayDatabase) -> None:
-    with client(active, autocommit=False) as late:
+    with connect_as_host(active, autocommit=False) as late:
         late.execute("UPDATE t SET v = 'one'")
-        be_slow(active)
+        slow_down_follower(active)
         late.execute("UPDATE t SET v = 'two'")
         late.commit()
-    assert rows(active, "SELECT v FROM t") == [("two",)]
+    assert read_rows(active, "SELECT v FROM t") == [("two",)]
 
 
-def test_a_row_is_not_locked_while_its_writer_is_slowed(active: GatewayDatabase) -> None:
-    """Else whoever writes the same row would wait for all that come before him."""
-    be_slow(active)
-    with client(active) as slow, ThreadPoolExecutor(1) as clients, client(active, autocommit=False) as other:
+def test_throttled_writer_holds_no_row_lock_during_its_delay(active: GatewayDatabase) -> None:
+    """Otherwise the delays of all writers of one row would add up."""
+    slow_down_follower(active)
+    with (
+        connect_as_host(active) as slow,
+        ThreadPoolExecutor(1) as clients,
+        connect_as_host(active, autocommit=False) as other,
+    ):
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'slow'")
         wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
         other.execute("SELECT FROM t FOR UPDATE NOWAIT")
@@ -153,20 +157,20 @@ def test_a_row_is_not_locked_while_its_writer_is_slowed(active: GatewayDatabase)
 
 
 def test_throttle_expires_unless_renewed(active: GatewayDatabase) -> None:
-    """The process that looks was killed, or its connection hangs."""
-    be_slow(active, for_s=0.5)
-    with client(active) as connection:
-        wait_until(lambda: not slowed(connection, "INSERT INTO t (v) VALUES ('x')"))
+    """The replicator may be killed, or its connection may hang."""
+    slow_down_follower(active, for_s=0.5)
+    with connect_as_host(active) as connection:
+        wait_until(lambda: not is_throttled(connection, "INSERT INTO t (v) VALUES ('x')"))
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
 def test_throttle_ends_with_the_term(active: GatewayDatabase) -> None:
-    be_slow(active, for_s=1e9)
-    write_fence.revoke(active.connection)
-    with client(active) as connection:
+    slow_down_follower(active, for_s=1e9)
+    write_fence.revoke_lease(active.connection)
+    with connect_as_host(active) as connection:
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO t (v) VALUES ('x')")
-        be_slow(active)  # who looks has not noticed yet
+        slow_down_follower(active)  # the monitor has not noticed yet
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO t (v) VALUES ('x')")
         active.promote(2)
@@ -174,34 +178,34 @@ def test_throttle_ends_with_the_term(active: GatewayDatabase) -> None:
 
 
 def test_delayed_writer_is_refused_after_a_demotion(active: GatewayDatabase) -> None:
-    be_slow(active, 2000)
-    with client(active) as slow, ThreadPoolExecutor(1) as clients:
+    slow_down_follower(active, 2000)
+    with connect_as_host(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
         wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
-        write_fence.revoke(active.connection)
+        write_fence.revoke_lease(active.connection)
         assert isinstance(writing.exception(), errors.ReadOnlySqlTransaction)
-    assert rows(active, "SELECT v FROM t") == [("before",)]
+    assert read_rows(active, "SELECT v FROM t") == [("before",)]
 
 
 def test_delayed_transaction_cannot_commit_after_the_lease(active: GatewayDatabase) -> None:
-    be_slow(active, 1)
-    with client(active, autocommit=False) as late:
+    slow_down_follower(active, 1)
+    with connect_as_host(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(active.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew_lease(active.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
 
 
 def test_lease_from_a_version_without_the_throttle_stays_valid(active: GatewayDatabase) -> None:
-    """The firmware is upgraded on the active gateway."""
+    """This happens when the firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
     active.connection.execute("UPDATE hsmx_cluster.node SET version = 1")
     active.close()
     active.connect()
-    with client(active) as connection:
+    with connect_as_host(active) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
-    replicator = replicator_of(active)
+    replicator = build_replicator(active)
     replicator.follower_monitor.poll()
     assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
     replicator.close()
@@ -213,12 +217,12 @@ def test_lease_from_a_version_without_the_throttle_stays_valid(active: GatewayDa
 def test_slow_follower_catches_up_under_continuous_writes(
     gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
 ) -> None:
-    """It fell behind for as long as they wrote, and no commit ever waited for it."""
+    """Without the throttle the follower would lag for as long as clients write, and commits would stay asynchronous."""
     passive = gateways[1]
     passive.follow(active)
     passive.connection.execute(SLOW)
     passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    replicator = replicator_of(active)
+    replicator = build_replicator(active)
     statement = "INSERT INTO t (id, v) VALUES (%s, 'x')"
     slots = [active.slot]
     delays: list[int] = []
@@ -228,7 +232,7 @@ def test_slow_follower_catches_up_under_continuous_writes(
         delays.append(follower["brake_ms"])
         return bool(follower["caught_up"])
 
-    with Writers(lambda: client(active), statement, first=1) as writers:
+    with Writers(lambda: connect_as_host(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
         passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
         FlushControl(
@@ -242,7 +246,7 @@ def test_slow_follower_catches_up_under_continuous_writes(
         wait_until(lambda: len(writers.acknowledged) > before + 100)
         assert replicator.follower_monitor.poll()["brake_ms"] == 0, "they go at its pace now"
     assert promotion.wait_for_confirmation(active.connection, active.slot, 30)
-    assert len(rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
+    assert len(read_rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
     replicator.close()
 
 
@@ -251,9 +255,9 @@ def test_asynchronous_configuration_is_never_throttled(
 ) -> None:
     passive = gateways[1]
     passive.follow(active)
-    replicators = {synchronous: replicator_of(active, synchronous) for synchronous in (True, False)}
+    replicators = {synchronous: build_replicator(active, synchronous) for synchronous in (True, False)}
     delays: dict[bool, set[int]] = {True: set(), False: set()}
-    with passive.server.connect(autocommit=False) as holds_up, client(active) as writer:
+    with passive.server.connect(autocommit=False) as holds_up, connect_as_host(active) as writer:
         holds_up.execute("LOCK TABLE t IN EXCLUSIVE MODE")
 
         def slows() -> bool:

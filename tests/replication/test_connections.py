@@ -11,15 +11,15 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.postgres import connections
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
 from flask_hsmx_cluster.replication.prepare.access import pin_certificate
 
 from .conftest import Pair
-from .default_server import Ready
+from .default_server import PreparedServer
 
 
 def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
-    """The script that the server runs gets half of the content, as when its session is killed."""
+    """The server's script receives only half of the content, as when its session is killed."""
     path = tmp_path / "file"
     path.write_text("old")
     path.chmod(0o640)
@@ -37,10 +37,10 @@ def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_server_files_can_be_written_read_and_removed(ready: Ready) -> None:
+def test_server_files_can_be_written_read_and_removed(ready: PreparedServer) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
-        path = connections.data_file(connection, "it's a; $(touch x) file")
+        path = connections.resolve_data_file(connection, "it's a; $(touch x) file")
         assert connections.read_file(connection, path) is None
         for each in (content, b""):
             connections.write_file(connection, path, each)
@@ -57,7 +57,7 @@ def test_server_files_can_be_written_read_and_removed(ready: Ready) -> None:
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])
-def test_only_a_certificate_can_be_pinned(ready: Ready, pem: str) -> None:
+def test_only_a_certificate_can_be_pinned(ready: PreparedServer, pem: str) -> None:
     good = ready.credentials.certificate
     with ready.server.connect() as connection:
         for each in (pem, good + good, good + "x" * 20000):
@@ -67,7 +67,7 @@ def test_only_a_certificate_can_be_pinned(ready: Ready, pem: str) -> None:
     assert path.read_text() == good
 
 
-def test_a_value_that_postgresql_cannot_read_is_not_quoted(pair: Pair) -> None:
+def test_error_message_omits_the_invalid_value(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         for value, kind in (
             ("2026-01-01 12:00 hunter/two", "timestamptz"),
@@ -76,6 +76,6 @@ def test_a_value_that_postgresql_cannot_read_is_not_quoted(pair: Pair) -> None:
             ("hunter\nhunter", "uuid"),
             ("hunter", "json"),
         ):
-            with pytest.raises(DatabaseFailure, match="PostgreSQL reports") as caught, failures("It failed"):
+            with pytest.raises(DatabaseFailure, match="PostgreSQL reports") as caught, translate_errors("It failed"):
                 connection.execute(f"SELECT '{value}'::{kind}".encode())
             assert "hunter" not in caught.value.message

@@ -54,7 +54,7 @@ class Gateway:
         self.execute(f"{TABLES}; {ROWS}")
         self.replicator.configure(self.setup, keep_lease=False)
         self.renew()
-        self.take_census()
+        self.record_nonempty_tables()
 
     def execute(self, statements: str, **parameters: Any) -> list[tuple[Any, ...]]:
         with self.server.connect(**parameters) as connection:
@@ -64,8 +64,8 @@ class Gateway:
     def renew(self) -> None:
         self.replicator.renew_write_lease(RenewWriteLease(term=1, until_s=boot_time_s() + 60))
 
-    def take_census(self) -> None:
-        self.replicator.continuity.take_census(self.replicator.connection(), self.replicator.setup)
+    def record_nonempty_tables(self) -> None:
+        self.replicator.continuity.record_nonempty_tables(self.replicator.connection(), self.replicator.setup)
 
     def stop(self) -> None:
         self.replicator.audit.suspend()
@@ -73,7 +73,7 @@ class Gateway:
             connection.close()
 
     def restart(self) -> Condition:
-        """Start a new replicator, and return what it makes of the database."""
+        """Start a new replicator, and return the database condition that it detects."""
         self.stop()
         self.replicator = Replicator()
         self.replicator.configure(self.setup, keep_lease=True)
@@ -84,11 +84,11 @@ class Gateway:
 
 
 class Dump:
-    """A server's database as pg_upgradecluster carries it: first all objects, triggers included, then the rows."""
+    """A database dump in the order of pg_upgradecluster: first all objects, including triggers, then the rows."""
 
     def __init__(self, server: PostgresServer, *data_options: str) -> None:
         self._server = server
-        # PostgreSQL 15, which is no upgrade's target, lets only a superuser own a subscription.
+        # PostgreSQL 15 only lets a superuser own a subscription. It is never the target of an upgrade.
         self._definitions = re.sub(rb"ALTER SUBSCRIPTION \w+ OWNER .*", b"", self._run("pg_dump", "--schema-only"))
         self._rows = self._run("pg_dump", "--format=custom", *data_options)
 
@@ -98,7 +98,7 @@ class Dump:
         self._run("pg_restore", "--data-only", "--disable-triggers", given=self._rows)
 
     def _run(self, program: str, *options: str, given: bytes = b"") -> bytes:
-        dsn = make_conninfo(self._server.dsn, application_name="test")  # its session may outlive it for a moment
+        dsn = make_conninfo(self._server.dsn, application_name="test")  # the session may briefly outlive its client
         command = [f"{binaries()}/{program}", f"--dbname={dsn}", *options]
         return subprocess.run(command, input=given, stdout=subprocess.PIPE, check=True).stdout
 
@@ -112,13 +112,13 @@ def recreate(server: PostgresServer) -> None:
 
 @pytest.fixture
 def gateway(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
-    monkeypatch.setattr(Replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    monkeypatch.setattr(Replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     gateway = Gateway(pair.a, tmp_path)
     yield gateway
     gateway.stop()
 
 
-def test_a_restored_database_has_its_rows_and_serves_only_if_the_peer_does_not(
+def test_restored_database_keeps_its_rows_and_serves_only_if_the_peer_does_not(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     system = DatabaseInspector().get_server_info(GetServerInfo(dsn=gateway.server.dsn, certificate=""))["system"]
@@ -165,7 +165,7 @@ def test_a_database_that_has_lost_rows_is_never_promoted(
     monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 0.0)
     LOSSES[loss](gateway)
     assert gateway.restart() is Condition.LOST
-    gateway.take_census()
+    gateway.record_nonempty_tables()
     assert gateway.restart() is Condition.LOST
     with pytest.raises(DatabaseFailure, match="has lost shared rows"):
         gateway.renew()
@@ -173,7 +173,7 @@ def test_a_database_that_has_lost_rows_is_never_promoted(
     assert [(finding["key"], finding["blocking"]) for finding in findings] == [("database_lost", True)]
 
 
-def test_a_database_that_is_still_being_filled_is_left_alone(gateway: Gateway) -> None:
+def test_database_is_not_modified_during_a_restore(gateway: Gateway) -> None:
     recreate(gateway.server)
     with pytest.raises(DatabaseFailure, match="none of the shared tables"):
         gateway.restart()
@@ -187,29 +187,29 @@ def test_a_database_that_is_still_being_filled_is_left_alone(gateway: Gateway) -
 
 
 @pytest.mark.thorough
-def test_a_table_that_the_host_has_emptied_is_no_loss(gateway: Gateway) -> None:
+def test_table_emptied_by_the_host_does_not_count_as_data_loss(gateway: Gateway) -> None:
     gateway.execute("DELETE FROM voucher")
     assert gateway.restart() is Condition.SOUND
-    gateway.take_census()
+    gateway.record_nonempty_tables()
     gateway.dump_and_restore()
     assert gateway.restart() is Condition.RESTORED_AHEAD
 
 
 @pytest.mark.thorough
-def test_a_move_is_noticed_without_a_readable_census(gateway: Gateway) -> None:
+def test_replaced_database_is_detected_without_a_readable_record_file(gateway: Gateway) -> None:
     gateway.dump_and_restore()
     Path(gateway.setup.state_dir, CENSUS_FILE).write_text('{"node_id": 7')
     assert gateway.restart() is Condition.RESTORED_AHEAD
 
 
 @pytest.mark.thorough
-def test_a_gateway_without_a_peer_continues_at_once(gateway: Gateway) -> None:
+def test_restored_database_without_a_peer_is_accepted_immediately(gateway: Gateway) -> None:
     gateway.dump_and_restore()
     gateway.setup = replace(gateway.setup, peer=None)
     assert gateway.restart() is Condition.SOUND
     gateway.renew()
     with connect(gateway.server.dsn) as connection:
-        assert subscriptions.streams(connection) == []
+        assert subscriptions.read_subscription_states(connection) == []
     gateway.execute("DELETE FROM voucher", user="hsmx")
 
 
@@ -262,7 +262,7 @@ def quarantine(gateways: MigratingPair) -> set[tuple[str, int]]:
 LATER = "INSERT INTO voucher VALUES (4); UPDATE voucher SET hours = 9 WHERE id = 1; DELETE FROM voucher WHERE id = 2"
 
 
-def test_writes_that_an_upgraded_peer_never_got_go_to_quarantine(gateways: MigratingPair) -> None:
+def test_writes_missing_on_an_upgraded_peer_are_quarantined(gateways: MigratingPair) -> None:
     restore_passive(gateways, Dump(gateways.b.server))
     gateways.a.sql(LATER)
     lose_active(gateways)
@@ -271,7 +271,7 @@ def test_writes_that_an_upgraded_peer_never_got_go_to_quarantine(gateways: Migra
 
 
 @pytest.mark.thorough
-def test_rows_that_the_peer_has_lost_to_an_older_dump_go_to_quarantine(gateways: MigratingPair) -> None:
+def test_rows_missing_from_the_peers_restored_dump_are_quarantined(gateways: MigratingPair) -> None:
     older = Dump(gateways.b.server)
     gateways.a.sql("INSERT INTO voucher VALUES (4)")
     assert gateways.caught_up()
@@ -282,7 +282,7 @@ def test_rows_that_the_peer_has_lost_to_an_older_dump_go_to_quarantine(gateways:
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_dies_right_after_its_upgraded_peer_has_copied_keeps_its_later_writes(
+def test_writes_after_an_upgraded_peers_copy_survive_a_crash(
     gateways: MigratingPair,
 ) -> None:
     restore_passive(gateways, Dump(gateways.b.server))

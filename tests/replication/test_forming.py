@@ -19,7 +19,7 @@ def archived_ids(gateways: TwoGateways, aside: str) -> list[int]:
 
 
 def test_own_data_is_archived_at_each_join(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What it had written between two clusters was cleared: there was a schema aside already, of the first one."""
+    """An archive from an earlier cluster must not keep the data written since from being archived."""
     gateways = TwoGateways(pair)
     gateways.a.execute("INSERT INTO voucher VALUES (1)")
 
@@ -51,13 +51,13 @@ def test_two_archives_within_one_second_stay_separate(pair: Pair) -> None:
         schema.install(connection, "a" * 32, "b" * 32)
         for _ in range(3):
             with connection.transaction():
-                archived_copies.rotate(connection)
+                archived_copies.rotate_archive(connection)
                 archived_copies.archive_tables(connection, [("pg_catalog", "pg_am")])
         assert [archive["current"] for archive in archived_copies.list_archives(connection)] == [True, False, False]
 
 
 def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
-    """PostgreSQL cut their names: the second copy took the place of the first."""
+    """PostgreSQL truncates long names, so the second copy could replace the first."""
     space = "s" * 40
     names = [f"{'ü' * 30}{number}" for number in (1, 2)]
     with connect(pair.a.dsn) as connection, connection.transaction():

@@ -21,22 +21,22 @@ from flask_hsmx_cluster.errors import ClusterError
 
 from ..migrations import Migrations
 from .conftest import OWNER, Pair
-from .histories import History
+from .histories import MigrationHistory
 from .migrating_pair import PHASES, Gateway, Interrupted, MigratingPair
 
 ORDERS = [*permutations(("migrate a", "migrate b", "fail over"))]
-#: After one of the three steps, or in a phase of the first command.
+#: When a fault occurs: after one of the three steps, or in a phase of the first command.
 MOMENTS = ("1", "2", "3", *PHASES)
 PLANS = [*product(ORDERS, [*product(MOMENTS, ("active", "passive")), ("", ""), ("", "")])]
-#: What the product says when it refuses a migration by hand, or a write.
+#: The error messages for a refused manual migration or write.
 REFUSALS = (psycopg.errors.FeatureNotSupported, psycopg.errors.ReadOnlySqlTransaction)
 IN_EVERY_RUN = (14,)
 
 
-class Site:
-    """A pair, its operator and its guests."""
+class MigrationScenario:
+    """A gateway pair with a simulated operator who migrates, and guests who write."""
 
-    def __init__(self, pair: MigratingPair, history: History, migrations: Migrations, seed: int) -> None:
+    def __init__(self, pair: MigratingPair, history: MigrationHistory, migrations: Migrations, seed: int) -> None:
         self.pair = pair
         self.history = history
         self.migrations = migrations
@@ -56,7 +56,7 @@ class Site:
         except ClusterError as error:
             name += f": refused ({error.message})"
         except Interrupted:
-            self.pair.let_time_pass()
+            self.pair.expire_deadlines()
             name += ": interrupted"
         self.log.append(name)
 
@@ -111,7 +111,7 @@ class Site:
         self.pair.caught_up()
 
     def finish(self) -> str:
-        """Do what the product says until both gateways are migrated; return why that is refused."""
+        """Follow the reported remedies until both gateways are migrated; return the refusal, if any."""
         pair = self.pair
         for gateway in (pair.a, pair.b):
             gateway.install(self.history.scope(new=True))
@@ -164,13 +164,13 @@ class Site:
     "seed",
     [pytest.param(seed, marks=() if seed in IN_EVERY_RUN else pytest.mark.thorough) for seed in range(len(PLANS))],
 )
-def test_both_gateways_end_with_the_rows_of_one_database(
+def test_random_migrations_give_the_same_rows_as_a_single_database(
     pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    history = History.draw(Random(seed))
+    history = MigrationHistory.draw(Random(seed))
     migrations = Migrations(tmp_path, *history.steps)
     gateways = MigratingPair(pair, migrations, history.scope(new=False), monkeypatch)
-    site = Site(gateways, history, migrations, seed)
+    site = MigrationScenario(gateways, history, migrations, seed)
     try:
         site.operate()
         refusal = site.finish()

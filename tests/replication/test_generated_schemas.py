@@ -56,7 +56,7 @@ def require_same(gateways: Hosted, schema: Schema) -> None:
     )
 
 
-def part_and_join(gateways: Hosted, schema: Schema, old: Gateway, new: Gateway, strategy: str) -> None:
+def diverge_and_rejoin(gateways: Hosted, schema: Schema, old: Gateway, new: Gateway, strategy: str) -> None:
     gateways.settle(old, new)
     before = [shared(old, table) for table in schema.tables]
     fork = gateways.promote(new, old)
@@ -80,8 +80,8 @@ def part_and_join(gateways: Hosted, schema: Schema, old: Gateway, new: Gateway, 
     assert changed <= {int(row.new_row["tag"]) for row in old.quarantine() if row.new_row}
 
 
-def make_again(gateways: Hosted) -> int:
-    """Make what both have in quarantine; return how much of it fitted."""
+def reapply_quarantines(gateways: Hosted) -> int:
+    """Reapply the quarantined changes of both gateways; return how many had no conflict."""
     made = 0
     for source in (gateways.a, gateways.b):
         for row in (row for row in source.quarantine()[:15] if row.operation != "truncate"):
@@ -92,7 +92,7 @@ def make_again(gateways: Hosted) -> int:
 
 
 @pytest.mark.parametrize("seed", thorough_after(4, SEEDS))
-def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
+def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None:
     schema = Schema(seed)
     for server in (pair.a, pair.b):
         with server.connect() as connection:
@@ -104,15 +104,15 @@ def test_both_gateways_end_with_the_same_rows(pair: Pair, seed: int) -> None:
         a = gateways.a
         b = gateways.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
-        assert subscriptions.pending_statements(a.connection, gateways.scope) == []
+        assert subscriptions.list_pending_statements(a.connection, gateways.scope) == []
         subscriptions.forget_subscriptions(b.connection)
         gateways.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         gateways.first_copy(b, a)
         write(a, schema)
         require_same(gateways, schema)
         for old, new, strategy in ((a, b, "replace"), (b, a, "compare"), (a, b, "resume")):
-            part_and_join(gateways, schema, old, new, strategy)
-        assert make_again(gateways)
+            diverge_and_rejoin(gateways, schema, old, new, strategy)
+        assert reapply_quarantines(gateways)
         require_same(gateways, schema)
         assert gateways.verify(b, a, chunk=3).equal
         table = schema.random.choice(schema.tables)

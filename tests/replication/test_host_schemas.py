@@ -18,11 +18,11 @@ from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
 from flask_hsmx_cluster.replication.failover.promotion import Fork
 from flask_hsmx_cluster.replication.failover.sequences import Sequences
-from flask_hsmx_cluster.replication.postgres.connections import is_conflict, remedy_for
+from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy, is_conflict
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
 from flask_hsmx_cluster.replication.prepare.table_checks import check_scope, check_tables
-from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.declare import read_scope
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
 from flask_hsmx_cluster.replication.storage import schema
@@ -66,7 +66,7 @@ def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
     gateways.app(gateways.b, "UPDATE t SET mine = 5, later = 5")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "UPDATE rest SET d = 5")
-    gateways.renew(scope)  # the firmware is still the former one
+    gateways.renew(scope)  # the old firmware is still running
     gateways.app(gateways.a, "UPDATE t SET d = 6, e = 7")
     gateways.arrives("SELECT d, e, mine FROM t", [(6, 7, 5)])
 
@@ -84,7 +84,7 @@ def test_write_fence_survives_disable_trigger_all(host: Host) -> None:
 
 
 @pytest.mark.parametrize("key", ["", "NOT NULL UNIQUE"])
-def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str) -> None:
+def test_new_partition_is_fenced_and_replicated_immediately(host: Host, key: str) -> None:
     gateways = host(f"CREATE TABLE t (id int {key}, v text) PARTITION BY LIST (id)")
     attach = "ALTER TABLE t ATTACH PARTITION p2 FOR VALUES IN (2)"
     gateways.migrate("CREATE TABLE p1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE p2 (LIKE t)")
@@ -98,7 +98,7 @@ def test_a_new_partition_is_guarded_and_replicated_at_once(host: Host, key: str)
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM p2")
     assert not checks.unprotected_tables(gateways.b.connection, gateways.scope)
-    assert not subscriptions.pending_statements(gateways.b.connection, gateways.scope)
+    assert not subscriptions.list_pending_statements(gateways.b.connection, gateways.scope)
 
 
 def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
@@ -116,12 +116,12 @@ def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> N
         gateways.app(gateways.b, f"ALTER TABLE t {step}")
         gateways.app(gateways.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
         gateways.arrives("SELECT v FROM t", [(number,)])
-        assert not subscriptions.pending_statements(gateways.a.connection, gateways.scope)
+        assert not subscriptions.list_pending_statements(gateways.a.connection, gateways.scope)
     schema.remove(gateways.a.connection)
     assert gateways.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 
 
-def test_a_migration_of_another_table_holds_up_no_shared_write(host: Host) -> None:
+def test_migration_of_another_table_does_not_block_shared_writes(host: Host) -> None:
     gateways = host(T + "CREATE TABLE own ()", shared("t", columns=("id",)))
     with gateways.a.server.connect(user="hsmx", autocommit=False) as migration:
         migration.execute("ALTER TABLE own ADD t int")
@@ -142,29 +142,30 @@ def test_an_open_session_keeps_its_expression_index_when_the_table_becomes_share
         assert pooled.execute(upsert).rowcount == 0
 
 
-def test_a_shared_table_is_guarded_against_writes_through_its_local_parent(host: Host) -> None:
+def test_write_fence_blocks_writes_through_a_local_parent_table(host: Host) -> None:
     gateways = host("CREATE TABLE parent (id int); CREATE TABLE t () INHERITS (parent); INSERT INTO t VALUES (1)")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM parent")
 
 
 @pytest.mark.parametrize("column", ["int DEFAULT 7", "uuid PRIMARY KEY DEFAULT gen_random_uuid()"])
-def test_a_table_without_a_key_is_copied_again_after_its_columns_differed(host: Host, column: str) -> None:
+def test_keyless_table_is_recopied_after_a_column_mismatch(host: Host, column: str) -> None:
     gateways = host("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)")
     gateways.app(gateways.b, f"ALTER TABLE t ADD v {column}")
     gateways.app(gateways.a, "DELETE FROM t WHERE id = 1")
-    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)  # it is not confirmed
-    assert checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[0].blocking
+    # The commit is not confirmed.
+    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
+    assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[0].blocking
     gateways.app(gateways.a, f"ALTER TABLE t ADD v {column}")
-    assert checks.resync_recreated(gateways.b.connection, gateways.a.connection)
+    assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK)
     assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 
-def test_no_delete_is_skipped_after_a_column_of_a_table_without_a_key_was_dropped(host: Host) -> None:
+def test_deletes_in_a_keyless_table_replicate_after_a_column_is_dropped(host: Host) -> None:
     gateways = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
     gateways.app(gateways.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
-    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)
+    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
     gateways.app(gateways.a, "DELETE FROM t WHERE id = 2")
     gateways.arrives("SELECT id FROM t", [(3,)])
@@ -198,7 +199,7 @@ def test_archived_copies_do_not_block_dropping_a_type(host: Host) -> None:
     assert gateways.app(gateways.b, 'TABLE hsmx_cluster_aside."public.t"') == [("ok",)]
 
 
-def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
+def test_alembic_autogenerate_ignores_the_cluster_schemas(host: Host) -> None:
     gateways = host()
     gateways.first_copy(gateways.b, gateways.a)
     app = Flask(__name__)
@@ -215,7 +216,7 @@ def test_alembic_leaves_the_clusters_schemas_alone(host: Host) -> None:
 # -- keys, names and rights ------------------------------------------------------------------------------------------
 
 
-def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> None:
+def test_row_filter_works_with_a_non_primary_key(host: Host) -> None:
     gateways = host(
         "CREATE TABLE t (id int PRIMARY KEY, kind text NOT NULL, UNIQUE (kind, id))",
         shared("t", rows="kind <> 'wan'", key=("kind", "id")),
@@ -232,7 +233,7 @@ def test_rows_are_filtered_by_another_key_than_the_primary_one(host: Host) -> No
 
 
 @pytest.mark.parametrize("numbered", ["serial", "int GENERATED ALWAYS AS IDENTITY"])
-def test_each_gateway_numbers_the_rows_of_a_filtered_table_itself(host: Host, numbered: str) -> None:
+def test_filtered_table_gets_local_ids_on_each_gateway(host: Host, numbered: str) -> None:
     metadata = sa.MetaData()
     sa.Table(
         "t",
@@ -240,7 +241,7 @@ def test_each_gateway_numbers_the_rows_of_a_filtered_table_itself(host: Host, nu
         sa.Column("id", sa.Integer, primary_key=True),
         sa.Column("k", sa.Text, unique=True, nullable=False),
     )
-    scope = read(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
+    scope = read_scope(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
     gateways = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
     gateways.migrate("ALTER TABLE t ADD v int")
     gateways.app(gateways.b, "INSERT INTO t (k) VALUES ('wan')")
@@ -263,7 +264,7 @@ def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
     gateways = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
     gateways.app(gateways.a, 'INSERT INTO "My App".t DEFAULT VALUES')
     gateways.arrives('SELECT id FROM "My App".t', [(1,)])
-    assert list(table_checks.declared_layouts(gateways.a.connection, shared("t"))) == ["public.t"]
+    assert list(table_checks.read_declared_layouts(gateways.a.connection, shared("t"))) == ["public.t"]
 
 
 def test_rows_that_violate_unvalidated_checks_replicate_in_a_hardened_database(host: Host) -> None:
@@ -309,7 +310,7 @@ def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: st
     writer.join()
 
 
-def test_a_new_table_is_copied_whatever_limits_the_host_has_set(host: Host) -> None:
+def test_new_table_is_copied_despite_host_limits(host: Host) -> None:
     gateways = host(T + "CREATE TABLE new (id int PRIMARY KEY); ALTER TABLE new ENABLE ROW LEVEL SECURITY")
     gateways.app(gateways.a, "INSERT INTO new SELECT generate_series(1, 100000)")
     gateways.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
@@ -318,15 +319,15 @@ def test_a_new_table_is_copied_whatever_limits_the_host_has_set(host: Host) -> N
     gateways.arrives("SELECT count(*) FROM new", [(100000,)])
 
 
-def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
-    """It is while it reads a large transaction of a local table."""
+def test_silent_wal_sender_does_not_time_out(host: Host) -> None:
+    """A WAL sender is silent while it decodes a large transaction of a local table."""
     gateways = host()
     gateways.settle(gateways.a, gateways.b)
-    (before,) = subscriptions.streams(gateways.b.connection)
+    (before,) = subscriptions.read_subscription_states(gateways.b.connection)
     gateways.a.server.freeze()
     gateways.b.execute("SELECT pg_sleep(4.5)")
     gateways.a.server.thaw()
-    assert subscriptions.streams(gateways.b.connection)[0].worker_pid == before.worker_pid
+    assert subscriptions.read_subscription_states(gateways.b.connection)[0].worker_pid == before.worker_pid
 
 
 # -- what stops a worker ---------------------------------------------------------------------------------------------
@@ -339,11 +340,11 @@ def test_a_sender_that_is_silent_for_long_is_waited_for(host: Host) -> None:
         ("", "RESTART IDENTITY"),
     ],
 )
-def test_a_truncate_that_cannot_be_applied_is_replaced(host: Host, more: str, how: str) -> None:
+def test_truncate_that_cannot_be_applied_is_resolved_by_a_resync(host: Host, more: str, how: str) -> None:
     gateways = host(T + more)
     gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
     gateways.app(gateways.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
-    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 0)
+    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
     gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('newer')")
     gateways.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
@@ -371,10 +372,10 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     )
     gateways.b.execute(cause)
     gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'a')")
-    wait_for(lambda: subscriptions.streams(gateways.b.connection)[0].apply_errors > 1)
-    failure = checks.last_failure(gateways.b.connection)
+    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 1)
+    failure = checks.read_last_worker_error(gateways.b.connection)
     assert "public.t" in failure
-    assert advice in remedy_for(failure)
+    assert advice in find_apply_remedy(failure)
     assert is_conflict(failure) == (advice == "conflicts with the change")
     if not is_conflict(failure):
         assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
@@ -388,7 +389,7 @@ def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     gateways.app(gateways.b, "ALTER TABLE bill ADD CHECK (id > 1)")
     gateways.renew(shared("t", "bill"))
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
-    wait_for(lambda: "bill_id_check" in checks.last_failure(gateways.b.connection))
+    wait_for(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
     report = checks.check_database(
         gateways.b.connection, checks.CheckedGateway(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
     )
@@ -472,7 +473,7 @@ def test_sequence_used_by_a_trigger_is_advanced(host: Host, owner: str) -> None:
         ),
     ],
 )
-def test_what_cannot_be_replicated_is_refused_and_the_remedy_helps(
+def test_unreplicable_table_is_refused_with_a_working_remedy(
     pair: Pair, tables: str, declared: dict, key: str, remedy: str
 ) -> None:
     scope = shared("t", **declared)
@@ -493,11 +494,11 @@ def test_undeclared_tables_are_reported(pair: Pair) -> None:
     assert none.blocking
 
 
-def test_a_constraint_is_the_same_after_a_dump_was_restored(host: Host) -> None:
+def test_constraint_compares_equal_after_dump_and_restore(host: Host) -> None:
     gateways = host("CREATE TABLE t (v varchar(9) PRIMARY KEY CONSTRAINT c CHECK (v IN ('x', 'it''s')))")
     ((dumped,),) = gateways.b.execute("SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE conname = 'c'")
     gateways.app(gateways.b, f"ALTER TABLE t DROP CONSTRAINT c, ADD {dumped}")
-    assert checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
+    assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
 
 
 def test_enums_and_long_constraints_are_compared(host: Host) -> None:
@@ -505,8 +506,8 @@ def test_enums_and_long_constraints_are_compared(host: Host) -> None:
         f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))"
     )
     gateways.app(gateways.a, "ALTER TYPE mood ADD VALUE 'sold'")
-    (finding,) = checks.compare(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")
+    (finding,) = checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")
     assert finding.blocking
     assert "'sold'" in finding.text
-    (layout,) = table_checks.declared_layouts(gateways.a.connection, gateways.scope).values()
+    (layout,) = table_checks.read_declared_layouts(gateways.a.connection, gateways.scope).values()
     assert Layout.from_dict(layout.to_dict()) == layout

@@ -26,7 +26,7 @@ NOT_READY = "SELECT count(*) FROM pg_index WHERE NOT (indisready AND indisvalid)
 
 @pytest.fixture
 def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
-    """Gateway ``a`` has rows, ``b`` has others, and nothing is followed yet; every table counts as large."""
+    """Two gateways with different rows and no replication yet. Every table counts as large."""
     monkeypatch.setattr(initial_copy, "RANGE_PAGES", 2)
     monkeypatch.setattr(initial_copy, "REINDEX_PAGES", 0)
     gateways = TwoGateways(pair)
@@ -82,8 +82,10 @@ def test_initial_copy_matches_the_peer_and_keeps_local_data(gateways: TwoGateway
     assert progress.done == progress.total > 5000
     assert progress.tables_done == progress.tables > 7
     assert progress.done_bytes > 0.9 * progress.total_bytes
-    # Nothing of the copy counts as written here.
-    slot = Slot(subscriptions.slot_of("hsmx_cluster", gateways.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0")
+    # The copied rows do not count as local writes.
+    slot = Slot(
+        subscriptions.get_slot_name("hsmx_cluster", gateways.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0"
+    )
     assert quarantine_writes(gateways.b.connection, Source(gateways.b.id, 1), [slot]).rows == 0
 
 
@@ -125,11 +127,11 @@ def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
     ("owner", "name"),
     [
         (follow, "_archive_tables"),
-        (initial_copy.Copy, "plan"),
+        (initial_copy.InitialCopy, "plan"),
         (follow, "_clear_tables"),
-        (initial_copy.Copy, "suspend_indexes"),
-        (initial_copy.Copy, "run"),
-        (initial_copy.Copy, "_count"),
+        (initial_copy.InitialCopy, "suspend_indexes"),
+        (initial_copy.InitialCopy, "run"),
+        (initial_copy.InitialCopy, "_count"),
         (follow, "complete_indexes"),
         (subscriptions, "make_slots"),
         (subscriptions, "advance_origin"),
@@ -143,7 +145,7 @@ def test_interrupted_copy_restarts(
 
     def then_crash(*arguments: Any, **parameters: Any) -> None:
         original(*arguments, **parameters)
-        if power.acquire(blocking=False):  # several copy at the same time: the power fails once
+        if power.acquire(blocking=False):  # several workers copy in parallel, but only one crash is simulated
             gateways.b.server.kill()
         raise OSError("power cut")
 
@@ -165,7 +167,7 @@ def test_leaving_after_an_interrupted_copy_rebuilds_the_indexes(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
-        patch.setattr(initial_copy.Copy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
+        patch.setattr(initial_copy.InitialCopy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         with pytest.raises(OSError, match="interrupted"):
             copy(gateways)
     assert fetch_one(gateways.b.connection, NOT_READY) > 0

@@ -54,7 +54,7 @@ def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[Gate
 
 
 def test_long_apply_does_not_time_out_the_connection(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """While it applies it answers nothing; a stream that was ended would begin the change from its beginning."""
+    """A busy apply worker sends no replies. After a timeout it would start the same change again."""
     a, b = gateways
     commit_mode.set_standby_name(a.connection, "")
 

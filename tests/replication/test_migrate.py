@@ -58,7 +58,7 @@ def quarantine(gateways: MigratingPair) -> list[tuple[str, str]]:
     return gateways.a.sql(query) + gateways.b.sql(query)
 
 
-def test_the_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
+def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
     gateways, history = form(EUROS, guarded(DOUBLE), NEW_DEVICE, sql(FILL_DEVICE))
     a = gateways.a
     b = gateways.b
@@ -100,7 +100,7 @@ def test_a_failed_migration_changes_nothing_and_replication_goes_on(form: Form) 
 
 
 @pytest.mark.thorough
-def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(form: Form) -> None:
+def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(form: Form) -> None:
     gateways, history = form(EUROS)
     a = gateways.a
     b = gateways.b
@@ -111,7 +111,7 @@ def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(f
 
     with pytest.raises(Interrupted):
         b.migrate(history, at=die)
-    gateways.let_time_pass()
+    gateways.expire_deadlines()
     a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
     assert gateways.settle() == "b has the revision 2, and a has 1."
     assert "--in-place" in b.replicator.following.state()["remedy"]
@@ -123,7 +123,7 @@ def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(f
 
 
 @pytest.mark.thorough
-def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form: Form) -> None:
+def test_migration_session_is_recognised_by_application_name_and_terminated_afterwards(form: Form) -> None:
     gateways, _ = form()
     b = gateways.b
     ticket = "1" * 32
@@ -172,7 +172,7 @@ def test_manual_migration_keeps_the_meaning_of_a_column(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_manual_migration_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
+def test_skipped_manual_step_blocks_drops_and_failovers_until_the_active_gateway_runs_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))
     a = gateways.a
@@ -192,7 +192,7 @@ def test_manual_migration_skipped_step_blocks_drops_and_failovers_until_the_acti
 
 
 @pytest.mark.thorough
-def test_manual_migration_step_that_asks_an_engine_counts_as_skipped_too(form: Form) -> None:
+def test_manual_step_calling_may_write_with_an_engine_counts_as_skipped(form: Form) -> None:
     copy = f"""from flask_hsmx_cluster import may_write
     if may_write(op.get_bind().engine): {sql("UPDATE guest SET email = mail")}"""
     gateways, history = form(sql("ALTER TABLE guest ADD email text"), copy, sql("ALTER TABLE guest DROP mail"))
@@ -218,7 +218,7 @@ def test_manual_migration_step_is_not_skipped_on_both_gateways(form: Form) -> No
 
 
 @pytest.mark.thorough
-def test_manual_migration_step_is_not_taken_on_both_gateways(form: Form) -> None:
+def test_manual_migration_step_does_not_run_on_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
     a = gateways.a
     b = gateways.b
@@ -235,7 +235,7 @@ def test_manual_migration_step_is_not_taken_on_both_gateways(form: Form) -> None
 
 
 @pytest.mark.thorough
-def test_manual_migration_unguarded_step_is_refused_unless_the_passive_gateway_got_past_it(form: Form) -> None:
+def test_unguarded_manual_step_is_refused_unless_the_passive_gateway_has_passed_it(form: Form) -> None:
     own_guard = f"if op.get_bind().exec_driver_sql('SELECT hsmx_cluster.leased()').scalar(): {sql(DOUBLE)}"
     gateways, history = form(own_guard, sql("INSERT INTO log VALUES (1)"))
     a = gateways.a
@@ -251,7 +251,7 @@ def test_manual_migration_unguarded_step_is_refused_unless_the_passive_gateway_g
 
 
 @pytest.mark.thorough
-def test_manual_migration_filled_table_is_copied_before_a_failover_whatever_the_firmware(form: Form) -> None:
+def test_table_filled_by_a_manual_migration_is_copied_before_a_failover(form: Form) -> None:
     gateways, history = form(NEW_DEVICE, guarded(FILL_DEVICE))
     a = gateways.a
     b = gateways.b

@@ -27,7 +27,7 @@ PLANS = """plan = op.create_table("plan", sa.Column("id", sa.Integer(), primary_
     op.bulk_insert(plan, [{"name": "free"}, {"name": "fast"}])"""
 
 
-def test_the_command_takes_batch_mode_enums_and_bulk_inserts(form: Form) -> None:
+def test_migrate_command_supports_batch_mode_enums_and_bulk_inserts(form: Form) -> None:
     gateways, history = form(BATCH, ENUM, PLANS)
     a = gateways.a
     b = gateways.b
@@ -50,7 +50,7 @@ def test_the_command_takes_batch_mode_enums_and_bulk_inserts(form: Form) -> None
 
 
 @pytest.mark.parametrize(("name", "kind"), [("guest", "shared"), ("log", "bulk")])
-def test_the_command_renames_the_only_table_of_a_stream(form: Form, name: str, kind: str) -> None:
+def test_migrate_command_can_rename_the_only_table_of_a_stream(form: Form, name: str, kind: str) -> None:
     gateways, history = form(f"op.rename_table({name!r}, 'renamed')")
     a = gateways.a
     b = gateways.b
@@ -83,7 +83,9 @@ def test_manual_migration_volatile_default_is_copied_after_a_failover_too(form: 
 
 
 @pytest.mark.parametrize("fails_over", [False, True])
-def test_manual_migration_rows_written_meanwhile_get_one_default(form: Form, fails_over: bool) -> None:
+def test_rows_written_during_a_manual_migration_get_the_same_default_on_both_gateways(
+    form: Form, fails_over: bool
+) -> None:
     add = sql("ALTER TABLE guest ADD nights int DEFAULT 7")
     gateways, history = form(add, sql("ALTER TABLE guest ALTER nights SET DEFAULT 1"))
     a = gateways.a

@@ -33,11 +33,11 @@ WITH_BILL = Scope((*SCOPE.tables, TableScope("public", "bill", "shared")))
 
 @pytest.fixture
 def gateways(pair: Pair) -> Iterator[TwoGateways]:
-    """The active gateway may write, the passive one's guard is armed."""
+    """Two gateways. The active one may write, and the passive one is fenced."""
     both = TwoGateways(pair)
     for gateway in (both.a, both.b):
         write_fence.arm(gateway.connection, SCOPE)
-    write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
+    write_fence.grant_lease(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()
 
@@ -47,7 +47,7 @@ def migrate(migrations: Migrations, gateway: Gateway, revision: str = "head") ->
 
 
 def compare_schemas(gateways: TwoGateways) -> list[Finding]:
-    return checks.compare(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
+    return checks.compare_schemas(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
 
 
 def codes(gateway: Gateway) -> list[str]:
@@ -87,7 +87,7 @@ def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
     assert finding.blocking
     assert finding.key == "schema_column_missing"
     assert "migration on gw-b" in finding.remedy
-    wait_for(lambda: "colour" in checks.last_failure(b.connection))
+    wait_for(lambda: "colour" in checks.read_last_worker_error(b.connection))
     assert codes(b) == ["before"]
     migrate(migrations, b)
     gateways.settle(a, b)
@@ -97,7 +97,7 @@ def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
 
 
 def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
-    """The script of docs/shared-data.md."""
+    """Runs the example script from docs/shared-data.md."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
     a = gateways.a
     b = gateways.b
@@ -110,7 +110,9 @@ def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_
     assert a.execute("SELECT colour FROM voucher") == b.execute("SELECT colour FROM voucher") == [("blue",)]
 
 
-def test_a_migration_that_writes_rows_on_the_passive_is_undone(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_migration_that_writes_rows_on_the_passive_gateway_is_rolled_back(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
     b = gateways.b
     migrations = Migrations(tmp_path, f"{COLOUR}\n    op.execute(\"UPDATE voucher SET code = 'x'\")")
     with pytest.raises(sqlalchemy.exc.SQLAlchemyError, match="not the active one"):
@@ -118,7 +120,7 @@ def test_a_migration_that_writes_rows_on_the_passive_is_undone(gateways: TwoGate
     assert b.execute("SELECT count(*) FROM pg_attribute WHERE attname = 'colour'") == [(0,)]
 
 
-def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_new_table_is_shared_once_both_gateways_have_it(gateways: TwoGateways, tmp_path: Path) -> None:
     a = gateways.a
     b = gateways.b
     migrations = Migrations(tmp_path, BILL)
@@ -132,7 +134,7 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
 
 
 def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
-    """Both gateways have made a table anew, and the passive one follows it again; it is not published again yet."""
+    """Recreate a table on both gateways and subscribe to it again, without renewing the publication."""
     a = gateways.a
     b = gateways.b
     a.execute("INSERT INTO room VALUES ('north', 1)")
@@ -147,18 +149,18 @@ def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
 
 
 def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways, tmp_path: Path) -> None:
-    """Commits had waited for both gateways, and the row was never sent: a subscription knows tables by their names."""
+    """A subscription matches tables by name, so such rows would never be sent, even with synchronous commits."""
     recreate_table(gateways, tmp_path)
     a = gateways.a
     b = gateways.b
     subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
-    assert "copied again: room" in checks.resync_recreated(b.connection, a.connection)[0]
+    assert "copied again: room" in checks.resync_recreated_tables(b.connection, a.connection)[0]
     gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
     assert b.quarantine() == ()
-    assert checks.resync_recreated(b.connection, a.connection) == []
+    assert checks.resync_recreated_tables(b.connection, a.connection) == []
 
 
 def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, row_counts
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from flask_hsmx_cluster.replication.resync.verify import Replicas, verify
@@ -30,7 +30,7 @@ from sample_app.lab.postgres import PostgresServer
 from .conftest import OWNER, Pair
 from .hosted import Hosted
 
-#: Tries to get the session's rights back, and then logs who runs it. The log outlasts a rollback.
+#: A spy function: it tries to regain the session's rights, and logs which role runs it. The log survives a rollback.
 SPY = """
 CREATE FUNCTION note(kind text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
@@ -88,8 +88,8 @@ SCOPE = Scope(
 )
 
 
-class Spied:
-    """What the spies have logged on both servers."""
+class HostCodeLog:
+    """The log of which role has run the host's code, on both servers."""
 
     def __init__(self, pair: Pair, peer_role: str = PEER_ROLE) -> None:
         self._roles = {OWNER, APPLY_ROLE, peer_role}
@@ -106,8 +106,8 @@ class Spied:
         return {kind for kind, role in calls if role == OWNER}
 
 
-def test_no_kind_of_host_code_runs_as_superuser_from_forming_to_migration(pair: Pair) -> None:
-    spied = Spied(pair)
+def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pair: Pair) -> None:
+    spied = HostCodeLog(pair)
     with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as gateways:
         a = gateways.a
         b = gateways.b
@@ -163,7 +163,7 @@ def test_no_kind_of_host_code_runs_as_superuser_from_forming_to_migration(pair: 
 
 @pytest.mark.thorough
 def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -> None:
-    spied = Spied(pair)
+    spied = HostCodeLog(pair)
     with closing(Hosted(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
         gateways.renew(SCOPE)
         spied.kinds()
@@ -178,7 +178,7 @@ def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migr
                 ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
     with closing(Hosted(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
         gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
-        assert checks.resync_recreated(gateways.b.connection, gateways.a.connection)
+        assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
         gateways.rejoin(gateways.b, gateways.a, Fork(2, "0/0", "0/0"))
         assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
@@ -197,16 +197,16 @@ def test_no_superuser_session_opens_while_the_app_owns_the_clusters_schema(pair:
 
 
 class Database:
-    """A guarded table ``t`` of the owner's, and the agent's connection."""
+    """A database with a fenced table ``t`` of an ordinary owner, and the agent's connection."""
 
     def __init__(self, server: PostgresServer, agent: Connection) -> None:
         self.server = server
         self.agent = agent
         self.app(f"{SPY} CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t INITIALLY DEFERRED)")
-        make_roles(agent, [])
+        create_roles(agent, [])
         schema.install(agent, "a" * 32, "")
         write_fence.arm(agent, Scope((TableScope("public", "t", "shared"),)))
-        write_fence.grant(agent, 1, 1e9)
+        write_fence.grant_lease(agent, 1, 1e9)
 
     def app(self, statements: str) -> None:
         with self.server.connect(user=OWNER) as connection:
@@ -227,7 +227,7 @@ class Database:
 
 @pytest.fixture
 def database(pair: Pair) -> Iterator[Database]:
-    spied = Spied(pair)
+    spied = HostCodeLog(pair)
     with connect(pair.a.dsn) as agent:
         yield Database(pair.a, agent)
     spied.kinds()
@@ -266,26 +266,26 @@ def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Databa
         CREATE TABLE hidden AS SELECT 1 AS id; ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
         CREATE PUBLICATION reports FOR TABLE sale WHERE (id > 0)""")
     subscriptions.publish(agent, Scope((TableScope("public", "sale", "shared"),)))
-    spied = Spied(pair)
-    assert list(publication_checks.check_foreign(agent)) == []
+    spied = HostCodeLog(pair)
+    assert list(publication_checks.check_foreign_publications(agent)) == []
     assert spied.kinds() == {"default", "planner"}
     with connect(database.server.dsn) as audit:
         names = ["public.sale", "public.t", "public.missing", "public.hidden"]
-        assert row_counts.tables_with_rows(audit, names) == ("public.sale", "public.hidden")
+        assert row_counts.find_nonempty_tables(audit, names) == ("public.sale", "public.hidden")
     assert spied.kinds() == {"planner"}
 
 
-def test_a_view_that_takes_the_name_of_a_sequence_is_read_by_the_owner(database: Database, pair: Pair) -> None:
+def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Database, pair: Pair) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY)")
     sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     database.app("""ALTER SEQUENCE s_id_seq RENAME TO former;
                     CREATE VIEW s_id_seq AS SELECT spy('view')::int8 AS last_value, true AS is_called""")
-    spied = Spied(pair)
+    spied = HostCodeLog(pair)
     sequences.publish_positions(database.agent)
     assert spied.kinds() == {"view"}
 
 
-def test_a_new_partition_gets_no_text_of_a_trigger_that_is_named_like_the_guard(database: Database) -> None:
+def test_new_partition_does_not_copy_a_trigger_named_like_the_fence(database: Database) -> None:
     database.app("CREATE TABLE usage (month int, mine int) PARTITION BY LIST (month)")
     scope = Scope((TableScope("public", "usage", "shared", columns=("month",)),))
     subscriptions.publish(database.agent, scope)
@@ -295,7 +295,7 @@ def test_a_new_partition_gets_no_text_of_a_trigger_that_is_named_like_the_guard(
         CREATE TRIGGER hsmx_cluster_guard_own AFTER INSERT ON usage WHEN ('{1}'::part[] IS NULL)
             EXECUTE FUNCTION spy_trigger(' ON public.usage FOR ');
         CREATE TABLE "'); SELECT public.note($$text$$); --" PARTITION OF usage FOR VALUES IN (1)""")
-    assert write_fence.unprotected_tables(database.agent, scope) == []
+    assert write_fence.list_unfenced_tables(database.agent, scope) == []
 
 
 @pytest.mark.thorough
@@ -325,7 +325,7 @@ def test_a_user_cannot_have_the_owner_run_a_prepared_statement(database: Databas
         assert fetch_one(session, "SELECT hsmx_cluster.revision()") == "first"
 
 
-def test_deferred_checks_run_before_the_commit_and_the_fence_at_it(database: Database) -> None:
+def test_deferred_checks_run_before_commit_and_the_fence_check_at_commit(database: Database) -> None:
     database.run("INSERT INTO t VALUES (1, 2)", "INSERT INTO t VALUES (2, 1)")
     with pytest.raises(errors.ForeignKeyViolation):
         database.run("INSERT INTO t VALUES (3, 9)")
@@ -346,17 +346,17 @@ def test_deferred_checks_run_before_the_commit_and_the_fence_at_it(database: Dat
     with pytest.raises(errors.ReadOnlySqlTransaction), database.agent.transaction():
         database.run("INSERT INTO t VALUES (4)")
         with connect(database.server.dsn) as other:
-            write_fence.revoke(other)
+            write_fence.revoke_lease(other)
     assert fetch_one(database.agent, "SELECT array_agg(id ORDER BY id) FROM public.t") == [1, 2]
 
 
 @pytest.mark.thorough
-def test_another_role_stands_in_for_a_superuser_and_for_an_owner_who_cannot_see_every_row(database: Database) -> None:
+def test_substitute_role_is_used_if_the_owner_is_superuser_or_cannot_see_all_rows(database: Database) -> None:
     database.agent.execute(f"""
         CREATE TABLE public.granted (id int); GRANT ALL ON public.granted TO {APPLY_ROLE}, {OWNER};
         CREATE TABLE public.private (id int); CREATE PUBLICATION hsmx_cluster FOR TABLE public.private, public.t;
         ALTER TABLE public.t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
-    access.grant_apply(database.agent)
+    access.grant_apply_privileges(database.agent)
     assert [database.actor(table) for table in ("granted", "private", "t")] == [OWNER, APPLY_ROLE, APPLY_ROLE]
 
 
@@ -376,7 +376,7 @@ def test_a_deferred_trigger_runs_as_the_owner_of_its_own_table(database: Databas
 
 
 @pytest.mark.thorough
-def test_sequences_move_although_the_owner_has_lost_its_rights_meanwhile(database: Database) -> None:
+def test_sequences_advance_after_the_owner_loses_its_privileges(database: Database) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY); INSERT INTO s VALUES (5000)")
     sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     assert sequences.move(database.agent) == 1
@@ -403,7 +403,7 @@ def test_the_locks_of_a_resync_do_not_grow_with_its_batches(database: Database, 
     with owner_rights.transaction(database.agent) as owners:
         for batch in (1, 2, 3):
             owner = owners.of(database.oid("sale"))
-            assert copy_in.load(owner, sql.Identifier("public", "sale"), ["price"], [(batch,)]) == 1
+            assert copy_in.load_rows(owner, sql.Identifier("public", "sale"), ["price"], [(batch,)]) == 1
             locks.append(fetch_one(database.agent, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()"))
     assert locks[2] == locks[1]
     assert fetch_one(database.agent, "SELECT array_agg(price::int) FROM public.sale") == [1, 2, 3]

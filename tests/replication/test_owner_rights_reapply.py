@@ -10,9 +10,9 @@ from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from .conftest import Pair
 from .hosted import Hosted
 from .quarantines import Quarantine
-from .test_owner_rights import EVERY_KIND, SCOPE, Spied
+from .test_owner_rights import EVERY_KIND, SCOPE, HostCodeLog
 
-#: Apply again keeps only the triggers that check, and call no volatile function such as ``note()``.
+#: A reapply only fires triggers that merely validate and call no volatile function such as ``note()``.
 CHECKING = """
 CREATE FUNCTION positive() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     RAISE LOG 'spy: % by %', TG_ARGV[0], current_user;
@@ -25,8 +25,8 @@ CREATE CONSTRAINT TRIGGER later AFTER INSERT ON sale INITIALLY DEFERRED
 """
 
 
-def test_no_kind_of_host_code_runs_as_superuser_when_changes_are_applied_again(pair: Pair) -> None:
-    spied = Spied(pair)
+def test_host_code_never_runs_as_superuser_during_reapply(pair: Pair) -> None:
+    spied = HostCodeLog(pair)
     with closing(Hosted(pair, EVERY_KIND + CHECKING, SCOPE)) as both:
         a = both.a
         b = both.b

@@ -14,7 +14,7 @@ from ..migrations import Migrations
 from .conftest import FOLLOWER, Pair
 from .histories import sql
 from .migrating_pair import MigratingPair
-from .test_owner_rights import EVERY_KIND, SCOPE, Spied
+from .test_owner_rights import EVERY_KIND, SCOPE, HostCodeLog
 
 TABLES = f"""{EVERY_KIND}
 SET CONSTRAINTS ALL IMMEDIATE;
@@ -29,9 +29,11 @@ CREATE INDEX ON link ((id + spy('planner')))
 LINK = TableScope("public", "link", "shared", mirrored=(("own", "peer"),))
 
 
-def test_no_kind_of_host_code_runs_as_superuser(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connections, "QUIET_OPTIONS", "")  # the spies write to the log
-    spied = Spied(pair, peer_role=FOLLOWER)
+def test_replicator_never_runs_host_code_as_superuser(
+    pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connections, "QUIET_OPTIONS", "")  # the spy functions write to the log
+    spied = HostCodeLog(pair, peer_role=FOLLOWER)
     history = Migrations(
         tmp_path,
         f"op.get_bind().connection.execute({TABLES!r})",

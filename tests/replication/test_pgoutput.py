@@ -80,7 +80,7 @@ def relations(draw: st.DrawFn) -> Relation:
 
 @st.composite
 def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
-    """A table, one message about it, and what the message means."""
+    """Generate a table, an encoded message about it, and the expected decoded message."""
     relation = draw(relations())
     rows = st.tuples(*[VALUES] * len(relation.columns))
     head = struct.pack(">I", relation.id)
@@ -104,14 +104,14 @@ def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
 @given(changes())
 def test_each_change_decodes_as_the_protocol_specifies(change: tuple[Relation, bytes, object]) -> None:
     relation, data, meaning = change
-    for given_as in (bytes, memoryview):  # psycopg compiled, and in pure Python
+    for given_as in (bytes, memoryview):  # the types that compiled and pure Python psycopg return
         decoder = Decoder()
         assert decoder.decode(given_as(relation_bytes(relation))) == relation
         assert decoder.decode(given_as(data)) == meaning
 
 
 @given(changes(), st.data())
-def test_a_message_cut_or_extended_anywhere_is_refused(
+def test_truncated_or_extended_message_is_refused(
     change: tuple[Relation, bytes, object],
     data: st.DataObject,
 ) -> None:
@@ -125,7 +125,7 @@ def test_a_message_cut_or_extended_anywhere_is_refused(
 
 
 @given(changes(), st.integers(0, 500), st.binary(min_size=1, max_size=8))
-def test_altered_bytes_give_a_message_or_the_typed_error(
+def test_corrupted_message_decodes_or_raises_malformed_message(
     change: tuple[Relation, bytes, object],
     place: int,
     noise: bytes,
@@ -140,7 +140,7 @@ def test_altered_bytes_give_a_message_or_the_typed_error(
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_give_a_message_or_the_typed_error(data: bytes) -> None:
+def test_random_bytes_decode_or_raise_malformed_message(data: bytes) -> None:
     decoder = Decoder()
     decoder.decode(relation_bytes(Relation(1, "public", "t", "d", (Column("id", True, 20),))))
     try:
@@ -178,13 +178,13 @@ def test_malformed_lsn_is_refused(text: str) -> None:
         pgoutput.lsn_to_int(text)
 
 
-def test_a_time_outside_the_calendar_and_an_unknown_table_are_refused() -> None:
+def test_out_of_range_timestamp_and_unknown_table_are_refused() -> None:
     for data in (b"B" + struct.pack(">QqI", 1, 2**62, 1), b"I" + struct.pack(">I", 5) + b"N\0\0", b"", b"Z"):
         with pytest.raises(MalformedMessage):
             Decoder().decode(data)
 
 
-def test_a_stream_describes_a_bounded_number_of_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decoder_limits_the_number_of_tables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pgoutput, "MAX_RELATIONS", 2)
     decoder = Decoder()
     for number in (1, 2, 2):

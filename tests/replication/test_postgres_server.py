@@ -108,5 +108,5 @@ def test_rows_reach_the_other_server(pair: Pair) -> None:
         while _count(pair.b) == 0 and time.monotonic() < deadline:
             time.sleep(0.05)
         assert _count(pair.b) == 1
-    # The next test starts from anew although writes on one server wait for the other, which is dead.
+    # The next test starts clean, although this server's commits wait for a dead peer.
     pair.b.kill()

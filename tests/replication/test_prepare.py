@@ -13,15 +13,15 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare.access import admitted_addresses, parse_addresses
+from flask_hsmx_cluster.replication.prepare.access import parse_addresses, read_admitted_addresses
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 
 from .conftest import Pair
-from .default_server import LINKS, PEER, Ready, eventually, hba, refused
+from .default_server import LINKS, PEER, PreparedServer, eventually, get_connection_error, read_hba
 
 
-def test_default_server_becomes_ready(ready: Ready) -> None:
+def test_default_server_becomes_ready(ready: PreparedServer) -> None:
     assert set(ready.before) == {
         "database_setting",
         "database_role",
@@ -41,7 +41,7 @@ def test_default_server_becomes_ready(ready: Ready) -> None:
         assert check(connection, listen=parse_addresses(LINKS)) == []
 
 
-def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Ready) -> None:
+def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: PreparedServer) -> None:
     """A major upgrade runs as the administrator, on a server that no standby can reach."""
 
     def default(dsn: str, database: str) -> object:
@@ -55,17 +55,17 @@ def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Re
     assert "synchronous_commit = 'local'" in (ready.server.data / "postgresql.auto.conf").read_text()
 
 
-def test_a_second_run_changes_nothing(ready: Ready) -> None:
+def test_prepare_is_idempotent(ready: PreparedServer) -> None:
     assert ready.again.changes == ()
     assert ready.again.restart
     with ready.server.connect() as connection:
-        content = hba(ready.server).read_bytes()
+        content = read_hba(ready.server).read_bytes()
         done = prepare(connection, LINKS, ready.credentials)
         assert (done.changes, done.restart, done.credentials) == ((), False, ready.credentials)
-        assert hba(ready.server).read_bytes() == content
+        assert read_hba(ready.server).read_bytes() == content
 
 
-def test_higher_operator_settings_are_kept(ready: Ready) -> None:
+def test_higher_operator_settings_are_kept(ready: PreparedServer) -> None:
     with ready.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '9GB'")
         connection.execute("ALTER SYSTEM SET max_sync_workers_per_subscription = 6")
@@ -73,7 +73,7 @@ def test_higher_operator_settings_are_kept(ready: Ready) -> None:
 
 
 def test_prepare_repairs_damage_and_keeps_the_peers_addresses(
-    ready: Ready, open_to_peer: psycopg.Connection[Any]
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any]
 ) -> None:
     with ready.server.connect() as connection:
         for role in (PEER_ROLE, APPLY_ROLE):
@@ -91,17 +91,17 @@ def test_prepare_repairs_damage_and_keeps_the_peers_addresses(
             f"wal_sender_timeout of the role {PEER_ROLE}",
         }
         assert {change.what for change in done.changes} == mended
-        assert admitted_addresses(connection) == parse_addresses(PEER)
+        assert read_admitted_addresses(connection) == parse_addresses(PEER)
         assert check(connection) == []
 
 
-def test_a_lost_password_is_replaced(ready: Ready) -> None:
+def test_a_lost_password_is_replaced(ready: PreparedServer) -> None:
     wrong = Credentials(make_conninfo(ready.credentials.dsn, password="another"), ready.credentials.certificate)
     with ready.server.connect() as connection:
         done = prepare(connection, LINKS, wrong)
         assert [change.what for change in done.changes] == [f"password of {AGENT_ROLE}"]
         psycopg.connect(done.credentials.dsn).close()
-        assert "password authentication failed" in refused(ready.credentials.dsn)
+        assert "password authentication failed" in get_connection_error(ready.credentials.dsn)
     ready.first = replace(ready.first, credentials=done.credentials)
 
 
@@ -111,7 +111,7 @@ def test_only_a_superuser_can_prepare(pair: Pair) -> None:
     assert [finding.key for finding in caught.value.findings] == ["database_not_superuser"]
 
 
-def test_no_secret_is_in_the_log(ready: Ready) -> None:
+def test_no_secret_is_in_the_log(ready: PreparedServer) -> None:
     """The server of this module logs every statement with its parameters."""
     assert 'CREATE ROLE "hsmx_cluster_agent"' in ready.log
     password = conninfo_to_dict(ready.credentials.dsn)["password"]
@@ -121,13 +121,13 @@ def test_no_secret_is_in_the_log(ready: Ready) -> None:
         assert secret not in ready.log
 
 
-def test_each_server_gets_its_own_key(ready: Ready) -> None:
+def test_each_server_gets_its_own_key(ready: PreparedServer) -> None:
     key = ready.server.data / "server.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.stat().st_uid == ready.server.data.stat().st_uid
 
 
-def test_unreplicable_shared_tables_are_reported(ready: Ready) -> None:
+def test_unreplicable_shared_tables_are_reported(ready: PreparedServer) -> None:
     with ready.server.connect() as connection:
         connection.execute("""
             CREATE SCHEMA t; SET search_path = t;

@@ -14,15 +14,15 @@ from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
-from flask_hsmx_cluster.replication.prepare.server_certificate import new_certificate
+from flask_hsmx_cluster.replication.prepare.server_certificate import create_certificate
 from flask_hsmx_cluster.replication.worker_api import RenewSecrets
 
 from .conftest import Pair
-from .default_server import Ready
+from .default_server import PreparedServer
 
 
-def test_test_servers_share_one_image(pair: Pair) -> None:
-    """So all that is tried here holds for servers with one system identifier, too."""
+def test_servers_from_one_image_share_a_system_identifier(pair: Pair) -> None:
+    """The other tests therefore also cover servers with the same system identifier."""
     identifiers = set()
     for server in (pair.a, pair.b):
         with server.connect() as connection:
@@ -30,7 +30,7 @@ def test_test_servers_share_one_image(pair: Pair) -> None:
     assert len(identifiers) == 1
 
 
-def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> None:
+def test_certificate_and_password_are_renewed(ready: PreparedServer, tmp_path: Path) -> None:
     path = tmp_path / "database.json"
     former = ready.credentials
     former.save(path)
@@ -45,9 +45,9 @@ def test_certificate_and_password_are_renewed(ready: Ready, tmp_path: Path) -> N
     with ready.server.connect() as connection:
         assert check(connection) == []
         assert prepare(connection, stored=renewed).changes == ()
-        # As after a power cut amid it: the server starts, and preparing mends the rest.
+        # Simulate a power cut during the renewal: the server starts, and prepare repairs the rest.
         connection.execute("ALTER SYSTEM SET ssl = off")
-        (ready.server.data / "server.key").write_bytes(new_certificate()[1])
+        (ready.server.data / "server.key").write_bytes(create_certificate()[1])
     ready.server.kill()
     ready.server.start()
     with ready.server.connect() as connection:

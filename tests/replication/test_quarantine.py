@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
 from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.subscriptions import slot_of
+from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
 from flask_hsmx_cluster.replication.postgres import catalog
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
@@ -32,7 +32,7 @@ from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedR
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for
 from .quarantines import Quarantine
-from .test_rejoin import G1, G2, G3, LOST, assert_in_sync, filled, part
+from .test_rejoin import G1, G2, G3, LOST, assert_in_sync, diverge, filled
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
 
 
 def quarantine_writes(two: TwoGateways, lost: str, written: str = "") -> list[QuarantinedRow]:
-    two.rejoin(two.a, two.b, part(two, lost, written))
+    two.rejoin(two.a, two.b, diverge(two, lost, written))
     return list(two.a.quarantine())
 
 
@@ -64,16 +64,16 @@ def get_change(two: TwoGateways, row_id: int, names: dict[str, str], scope: Scop
 
 
 def slots(two: TwoGateways, fork: Fork) -> list[Slot]:
-    return [Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
+    return [Slot(get_slot_name(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
 
 
-# Keeping
+# Quarantining writes
 
 
 def test_transactions_after_the_fork_are_quarantined_once(two: TwoGateways) -> None:
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     source = Source(two.a.id, fork.term)
-    # The slot begins before the fork: nothing confirmed is kept through a crash.
+    # The slot starts before the fork, because a crash loses its confirmed position.
     for expected in (1, 0, 0):
         kept = quarantine_store.quarantine_writes(two.a.connection, source, slots(two, fork))
         assert (kept.rows, kept.transactions) == (expected, expected)
@@ -114,12 +114,12 @@ def test_default_label_comes_from_name_like_or_unique_columns(
 ) -> None:
     with connect(pair.a.dsn) as connection:
         connection.execute(f"CREATE TABLE public.things ({columns})".encode())
-        (table,) = catalog.describe(connection, [catalog.TableSpec("public", "things")]).values()
+        (table,) = catalog.describe_tables(connection, [catalog.TableSpec("public", "things")]).values()
     assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
 def test_fork_inside_a_transaction_is_refused(two: TwoGateways) -> None:
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
@@ -134,7 +134,7 @@ def test_large_transaction_and_large_rows_are_quarantined_completely(
 ) -> None:
     monkeypatch.setattr(quarantine_store, "WRITE_ROWS", 100)
     monkeypatch.setattr(quarantine_store, "WRITE_BYTES", 1_500_000)
-    fork = part(
+    fork = diverge(
         two,
         "INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 1999) n;\n"
         "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
@@ -152,8 +152,8 @@ def test_large_transaction_and_large_rows_are_quarantined_completely(
 def test_second_slot_is_read_without_waiting_for_unflushed_wal(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log on the disk may end amid a record of our own, which then comes whole only with our own commit."""
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    """The flushed WAL may end inside one of our own records, which only our own commit completes."""
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     write = quarantine_store._Writer._write
 
     def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._Writer) -> None:
@@ -164,7 +164,7 @@ def test_second_slot_is_read_without_waiting_for_unflushed_wal(
 
     monkeypatch.setattr(quarantine_store._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")
-    bulk = Slot(slot_of(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
+    bulk = Slot(get_slot_name(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
     kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
     assert kept.rows == 1
 
@@ -176,11 +176,11 @@ def test_missing_slot_is_reported(two: TwoGateways) -> None:
         )
 
 
-# Showing
+# Listing changes
 
 
 def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two hundred rows of 1 MB were once held in memory to show one of them."""
+    """Showing one row of 1 MB must not load two hundred of them into memory."""
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, "
         "table_name, operation, key, new_row) SELECT gen_random_uuid(), 'a', 1, n, '0/1', now(), 'public', 'voucher', "
@@ -188,7 +188,7 @@ def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, mon
         "FROM generate_series(1, 60) n"
     )
     read: list[int] = []
-    to_change = quarantine_view.to_change
+    to_change = quarantine_view.serialize_change
     monkeypatch.setattr(
         quarantine_view, "to_change", lambda row, *rest: (read.append(row.id), to_change(row, *rest))[1]
     )
@@ -267,7 +267,7 @@ def test_page_size_is_bounded_for_any_values(two: TwoGateways) -> None:
     assert quarantine_view.read_page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
 
-def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
+def test_single_change_is_shown_untruncated_if_it_fits(two: TwoGateways) -> None:
     (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
     row = get_change(two, kept.id, {two.a.id: "gw-a"}, two.scope)
     assert row["text"].startswith("voucher lost created ")
@@ -292,7 +292,7 @@ def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGa
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
-# Again on the active gateway
+# Reapplying on the active gateway
 
 
 def test_reapplying_all_changes_in_order_restores_the_lost_rows(two: TwoGateways) -> None:
@@ -350,7 +350,7 @@ def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
-def test_constraints_are_conflicts(two: TwoGateways) -> None:
+def test_constraint_violations_on_reapply_are_conflicts(two: TwoGateways) -> None:
     kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'taken');\nINSERT INTO voucher VALUES (102, 'mine');\n"
@@ -388,12 +388,12 @@ def test_change_to_an_altered_or_unshared_table_is_not_reapplied(two: TwoGateway
 # Rows of 1 MB
 
 
-#: Two megabytes as text, and random: nothing makes them shorter on the way.
+#: Two megabytes of random text, which cannot be compressed.
 BIG = "(SELECT string_agg(encode(sha256(n::text::bytea), 'hex'), '') FROM generate_series(1, 32768) n)"
 
 
 def test_huge_row_is_reapplied_in_full_and_displayed_shortened(two: TwoGateways) -> None:
-    """It did not fit into one message between the agents, and a page of such rows was carried whole to be cut."""
+    """Such a row does not fit into one message between the agents."""
     kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
@@ -432,9 +432,9 @@ def test_huge_row_is_reapplied_in_full_and_displayed_shortened(two: TwoGateways)
 
 
 def test_the_other_gateway_may_read_the_quarantine_and_not_change_it(two: TwoGateways) -> None:
-    """The active gateway reads from there what it makes again."""
+    """The active gateway reads the changes that it reapplies from the peer's quarantine."""
     (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    access.grant_shared(two.a.connection)
+    access.grant_peer_privileges(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
         assert [row.id for row in quarantine_store.stream_rows(peer, Filter(), 10)] == [kept.id]

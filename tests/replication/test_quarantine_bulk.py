@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.storage import archived_copies
 from .conftest import Pair
 from .gateways import TwoGateways
 from .quarantines import ALL, Quarantine
-from .test_rejoin import G1, G3, LOST, assert_in_sync, filled, part
+from .test_rejoin import G1, G3, LOST, assert_in_sync, diverge, filled
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
 
 
 def quarantine_writes(two: TwoGateways, lost: str, written: str = "") -> Quarantine:
-    two.rejoin(two.a, two.b, part(two, lost, written))
+    two.rejoin(two.a, two.b, diverge(two, lost, written))
     return Quarantine(two)
 
 
@@ -61,7 +61,7 @@ def test_bulk_reapply_reports_conflicts_and_overwrites_nothing(two: TwoGateways)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (2,)]
 
 
-def test_bulk_action_takes_one_table_or_resync_and_no_newer_change(two: TwoGateways) -> None:
+def test_bulk_action_filters_by_table_or_resync_and_excludes_newer_changes(two: TwoGateways) -> None:
     quarantine = quarantine_writes(two, LOST)
     page = quarantine.list_changes()
     assert [(batch["batch"], batch["rows"]) for batch in page["batches"]] == [(page["rows"][0]["batch"], 13)]

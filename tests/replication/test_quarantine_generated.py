@@ -17,7 +17,7 @@ from .hosted import Hosted
 from .quarantines import Quarantine
 
 SEEDS = int(os.environ.get("HSMX_QUARANTINE_SEEDS", "10"))
-#: Transactions that each gateway tries.
+#: Number of transactions that each gateway attempts.
 LOST = 300
 WRITTEN = 40
 ROOMS = 60
@@ -59,7 +59,7 @@ INSERT INTO locker SELECT n, n FROM generate_series(1, {ROOMS}) n"""
 NAMES = ("room", "voucher", "charge", "purchase", "booking", "guest", "seat", "locker")
 SCOPE = Scope(tuple(TableScope("public", name, "bulk" if name == "charge" else "shared") for name in NAMES))
 _ONE_TEA = "ctid = (SELECT ctid FROM purchase WHERE room = {x} AND item = 'tea' LIMIT 1)"
-#: Each writes the rows that it reads. No log can tell what a statement would have done to other rows.
+#: Each statement writes the rows that it reads. The WAL cannot show what it would have done to other rows.
 STEPS = (
     ["UPDATE room SET cents = cents + 10 WHERE id = {x}"],
     ["INSERT INTO room VALUES ({x}, 10) ON CONFLICT (id) DO UPDATE SET cents = room.cents + 10"],
@@ -80,7 +80,7 @@ Connection = psycopg.Connection[Any]
 
 
 def write(connection: Connection, random: Random, count: int) -> dict[int, list[str]]:
-    """Try transactions. Return by their xid those that were committed, and in which each statement wrote."""
+    """Run random transactions. Return by xid those that committed, and in which each statement wrote a row."""
     committed = {}
     for _ in range(count):
         statements = []

@@ -70,7 +70,7 @@ def contents(two: Hosted, name: str) -> dict[str, list[tuple[str]]]:
 
 @pytest.fixture
 def split(pair: Pair) -> Iterator[Split]:
-    """Gives a function: both gateways commit some transactions, and then ``a`` follows ``b``."""
+    """Return a function that commits transactions on both gateways, and then rejoins ``a`` to ``b``."""
     with ExitStack() as stack:
         two = stack.enter_context(closing(Hosted(pair, TABLES, SCOPE)))
         two.app(two.a, ROWS)
@@ -170,10 +170,10 @@ def test_each_row_of_a_transaction_is_shown_before_it_is_overwritten(split: Spli
     assert two.b.execute("SELECT cents FROM room WHERE id < 3") == [(7,), (7,)]
 
 
-def test_a_lost_reply_applies_nothing_twice_and_an_ended_lease_is_no_conflict(split: Split) -> None:
+def test_reapply_is_idempotent_after_a_lost_reply_and_an_expired_lease_is_no_conflict(split: Split) -> None:
     two, quarantine = split(["INSERT INTO charge VALUES (1, 1), (1, 1)", "INSERT INTO charge VALUES (2, 2)"], [])
     first, second, third = (row.id for row in two.a.quarantine())
-    for row_id in (first, first, second):  # as a gateway on 0.2.0 asks
+    for row_id in (first, first, second):  # the request form of version 0.2.0
         assert quarantine.reapply_changes([row_id], wait_s=None) == {"made": [row_id], "unfit": []}
         quarantine.end_reapply()
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 1") == [(2,)]
@@ -192,7 +192,7 @@ def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split
     commit_mode.set_standby_name(two.b.connection, "absent")
     try:
         assert within(30, lambda: two.b.execute("SHOW synchronous_standby_names") == [("absent",)])
-        two.b.execute("CHECKPOINT")  # the checkpointer puts the name into force
+        two.b.execute("CHECKPOINT")  # the checkpointer applies the standby name
         assert quarantine.reapply_unmarked(1, wait_s=0) == {"made": False}
         waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND application_name ~ 'agent'"
         assert within(30, lambda: two.b.execute(waiting))
@@ -201,7 +201,7 @@ def test_a_change_counts_as_applied_only_when_both_gateways_have_it(split: Split
     assert quarantine.reapply_unmarked(1) == {"made": True}
 
 
-def test_deleting_earlier_changes_of_a_row_alters_no_later_outcome(
+def test_deleting_earlier_changes_of_a_row_does_not_affect_reapplying_later_ones(
     split: Split, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     moved = ["UPDATE room SET id = 20 WHERE id = 2", "UPDATE room SET cents = 5 WHERE id = 20"]
@@ -235,10 +235,10 @@ def test_balance_raised_on_both_gateways_is_a_conflict_after_a_lost_slot(
 
 
 @pytest.mark.thorough
-def test_a_cycle_that_was_found_by_comparison_is_applied(split: Split) -> None:
+def test_cyclic_references_found_by_comparison_are_reapplied(split: Split) -> None:
     cycle = "WITH made AS (INSERT INTO booking VALUES ('B', 'Ann')) INSERT INTO guest VALUES ('Ann', 'B')"
     two, quarantine = split([cycle], [], lambda two: subscriptions.drop_all_slots(two.a.connection))
-    assert quarantine.do("reapply")["done"] == 3  # with the line in the journal
+    assert quarantine.do("reapply")["done"] == 3  # including the row in the journal table
     assert two.b.execute("TABLE guest") == [("Ann", "B")]
 
 
@@ -260,7 +260,7 @@ def test_changes_are_grouped_discarded_together_deleted_and_expire(split: Split)
     assert quarantine.do("delete", state="discarded")["done"] == 2
     assert quarantine.states() == {"kept": 4, "reapplied": 5}
 
-    # As version 0.2.0 has left it, long ago.
+    # Simulate old rows left by version 0.2.0.
     two.a.execute("UPDATE hsmx_cluster.quarantine SET kept_at = '2001-01-01'")
     two.a.execute("ALTER TABLE hsmx_cluster.quarantine DROP decided_at; DROP INDEX hsmx_cluster.quarantine_transaction")
     schema.install(two.a.connection, two.a.id, two.b.id)

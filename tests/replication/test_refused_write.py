@@ -49,7 +49,7 @@ def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None
         client.application.config["PROPAGATE_EXCEPTIONS"] = False
         assert client.post("/note/1").status_code == 500, "any other error of the database stays what it is"
 
-        write_fence.grant(agent, 1, boot_time_s() + 60)
+        write_fence.grant_lease(agent, 1, boot_time_s() + 60)
         assert client.post("/voucher/1").text == "added"
         assert agent.execute("SELECT count(*) FROM voucher").fetchone() == (1,)
     engine.dispose()

@@ -14,13 +14,13 @@ import pytest
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.subscriptions import slot_of
+from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
 from flask_hsmx_cluster.replication.failover.timelines import detect_older_publisher
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, fetch_one
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin as rejoin_module
-from flask_hsmx_cluster.replication.resync.row_resync import Replacement
+from flask_hsmx_cluster.replication.resync.row_resync import RowReplacement
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
@@ -34,7 +34,7 @@ G1, G2, G3 = (str(uuid.UUID(int=number)) for number in (1, 2, 3))
 
 @pytest.fixture
 def gateways(pair: Pair) -> Iterator[TwoGateways]:
-    """Both have some rows, and each some of its own; ``a`` is active."""
+    """Two gateways with shared rows and local rows; ``a`` is active."""
     gateways = TwoGateways(pair)
     yield filled(gateways)
     gateways.close()
@@ -58,8 +58,8 @@ def filled(gateways: TwoGateways) -> TwoGateways:
     return gateways
 
 
-def part(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
-    """Gateway ``a`` writes what ``b`` never gets and ends; ``b`` takes over and is written to."""
+def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
+    """Let the gateways diverge: ``a`` makes unreplicated writes and stops, then ``b`` takes over and writes."""
     for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
         gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
     wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
@@ -73,7 +73,7 @@ def part(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
 
 
 def assert_in_sync(gateways: TwoGateways) -> None:
-    """Both have the same shared rows, and go on having them."""
+    """Assert that both gateways have the same shared rows, and that replication continues."""
     gateways.settle(gateways.b, gateways.a)
     assert gateways.verify(gateways.b, gateways.a).equal, gateways.verify(gateways.b, gateways.a)
     gateways.b.execute(
@@ -96,7 +96,7 @@ def summarise_changes(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, 
 
 
 def test_stream_resumes_without_divergence(gateways: TwoGateways) -> None:
-    fork = part(gateways, written="INSERT INTO voucher VALUES (100, 'new', 1)")
+    fork = diverge(gateways, written="INSERT INTO voucher VALUES (100, 'new', 1)")
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
     assert (rejoined.kept, rejoined.replaced, gateways.a.quarantine()) == (0, 0, ())
@@ -105,10 +105,10 @@ def test_stream_resumes_without_divergence(gateways: TwoGateways) -> None:
 
 
 def test_resumed_stream_uses_the_peers_current_connection_string(gateways: TwoGateways) -> None:
-    """Its password or certificate may be another than when the subscription was made."""
+    """The peer's password or certificate may have changed since the subscription was created."""
     fork = gateways.promote(gateways.a, gateways.b)
     subscriptions.disable(gateways.b.connection)
-    for name in subscriptions.subscriptions(gateways.scope):
+    for name in subscriptions.list_subscription_names(gateways.scope):
         gateways.b.execute(f"ALTER SUBSCRIPTION {name} CONNECTION 'host=127.0.0.2 port=1 user=x password=x'")
     gateways.a.execute("INSERT INTO voucher VALUES (100, 'new', 1)")
     gateways.rejoin(gateways.b, gateways.a, fork)
@@ -117,7 +117,7 @@ def test_resumed_stream_uses_the_peers_current_connection_string(gateways: TwoGa
 
 
 def test_half_dropped_subscription_does_not_block_a_rejoin(gateways: TwoGateways) -> None:
-    fork = part(gateways, lost="INSERT INTO voucher VALUES (101, 'lost', 5)")
+    fork = diverge(gateways, lost="INSERT INTO voucher VALUES (101, 'lost', 5)")
     gateways.a.execute(
         "CREATE SUBSCRIPTION hsmx_cluster CONNECTION '' PUBLICATION hsmx_cluster "
         "WITH (connect = false, slot_name = NONE)"
@@ -152,7 +152,7 @@ INSERT INTO setting VALUES ('shared', 'new', 'x'), ('own', 'mine', 'y')"""
 
 
 def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> None:
-    fork = part(gateways, LOST, WRITTEN)
+    fork = diverge(gateways, LOST, WRITTEN)
     before = local_rows(gateways.a), local_rows(gateways.b)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "replace", "hsmx_cluster_bulk": "replace"}
@@ -179,11 +179,15 @@ def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> No
         ("a Bob",),
     ]
     assert gateways.a.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.7/32", "10.0.0.2/32")]
-    # Nothing of it counts as written here.
+    # The replaced rows do not count as local writes.
     kept = quarantine_store.quarantine_writes(
         gateways.a.connection,
         quarantine_store.Source(gateways.a.id, fork.term),
-        [quarantine_store.Slot(slot_of(SUBSCRIPTION, gateways.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)],
+        [
+            quarantine_store.Slot(
+                get_slot_name(SUBSCRIPTION, gateways.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn
+            )
+        ],
     )
     assert kept.rows == 0
 
@@ -199,7 +203,7 @@ def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> No
     ],
 )
 def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, written: str) -> None:
-    fork = part(gateways, lost, written)
+    fork = diverge(gateways, lost, written)
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert gateways.a.quarantine()
     assert_in_sync(gateways)
@@ -208,10 +212,10 @@ def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, wri
 CRASHES: list[tuple[object, str]] = [
     (rejoin_module._Rejoin, "_quarantine_own_writes"),
     (rejoin_module._Rejoin, "_subscribe"),
-    (Replacement, "add_dirty"),
-    (Replacement, "fetch"),
-    (Replacement, "keep_bases"),
-    (Replacement, "apply"),
+    (RowReplacement, "add_dirty"),
+    (RowReplacement, "fetch"),
+    (RowReplacement, "keep_bases"),
+    (RowReplacement, "apply"),
     (rejoin_module._Rejoin, "_replace"),
     (rejoin_module._Rejoin, "_resync_stream"),
     (rejoin_module._Rejoin, "_reset_own_slots"),
@@ -219,13 +223,13 @@ CRASHES: list[tuple[object, str]] = [
 
 
 @pytest.mark.parametrize("place", range(len(CRASHES)), ids=[name for _, name in CRASHES])
-def test_a_power_cut_at_any_step_changes_nothing_in_the_outcome(
+def test_rejoin_gives_the_same_result_after_a_power_cut_at_any_step(
     gateways: TwoGateways,
     place: int,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     owner, name = CRASHES[place]
-    fork = part(gateways, LOST, WRITTEN)
+    fork = diverge(gateways, LOST, WRITTEN)
     original: Callable[..., Any] = getattr(owner, name)
 
     def then_crash(*arguments: Any) -> None:
@@ -252,8 +256,8 @@ def power_fails(*_: object) -> None:
 def test_promotion_during_a_rejoin_forces_a_comparison(
     gateways: TwoGateways, place: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What it alone had written was still in its tables, and the other one never got it."""
-    fork = part(gateways, LOST, f"{WRITTEN};\nDELETE FROM voucher WHERE id = 9")
+    """Otherwise the gateway's unreplicated writes would stay in its tables, and never reach the peer."""
+    fork = diverge(gateways, LOST, f"{WRITTEN};\nDELETE FROM voucher WHERE id = 9")
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin_module._Rejoin, place, power_fails)
         gateways.rejoin(gateways.a, gateways.b, fork)
@@ -269,7 +273,7 @@ def test_promotion_during_a_rejoin_forces_a_comparison(
 
 
 def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
-    fork = part(
+    fork = diverge(
         gateways,
         written="INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n;\n"
         "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900",
@@ -282,7 +286,7 @@ def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
 
 
 def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGateways) -> None:
-    fork = part(
+    fork = diverge(
         gateways,
         written="UPDATE voucher SET code = 'free' || id WHERE id < 11;\n"
         "INSERT INTO voucher SELECT n + 1000, 'code' || n FROM generate_series(1, 10) n;\n"
@@ -301,7 +305,7 @@ def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGate
     assert gateways.a.execute("SELECT name, value FROM setting WHERE scope = 'own'") == [("language", "de")]
 
 
-def test_values_that_are_unique_once_computed_move_from_row_to_row(pair: Pair) -> None:
+def test_rejoin_handles_computed_unique_values_moving_between_rows(pair: Pair) -> None:
     gateways = TwoGateways(
         pair,
         "CREATE TABLE person (id int PRIMARY KEY, mail text, "
@@ -325,8 +329,8 @@ def test_values_that_are_unique_once_computed_move_from_row_to_row(pair: Pair) -
     gateways.close()
 
 
-def test_an_open_transaction_delays_only_what_must_wait(gateways: TwoGateways) -> None:
-    fork = part(gateways, written="INSERT INTO log SELECT n, 'x' FROM generate_series(1000, 9000) n")
+def test_open_transaction_delays_only_the_rejoin_steps_that_need_a_snapshot(gateways: TwoGateways) -> None:
+    fork = diverge(gateways, written="INSERT INTO log SELECT n, 'x' FROM generate_series(1000, 9000) n")
     with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=1000)
@@ -335,7 +339,7 @@ def test_an_open_transaction_delays_only_what_must_wait(gateways: TwoGateways) -
 
 
 def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways) -> None:
-    fork = part(gateways, "INSERT INTO voucher VALUES (101, 'lost')")
+    fork = diverge(gateways, "INSERT INTO voucher VALUES (101, 'lost')")
     with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         with pytest.raises(DatabaseFailure, match="open for too long"):
@@ -346,8 +350,8 @@ def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways)
 
 
 def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways: TwoGateways) -> None:
-    fork = part(gateways, LOST, WRITTEN)
-    gateways.a.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.b.id))
+    fork = diverge(gateways, LOST, WRITTEN)
+    gateways.a.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.b.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "compare", "hsmx_cluster_bulk": "replace"}
     assert "lost" in rejoined.reasons[0]
@@ -368,8 +372,8 @@ def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways:
 
 
 def test_lost_peer_slot_forces_a_comparison_with_an_exact_quarantine(gateways: TwoGateways) -> None:
-    fork = part(gateways, LOST, WRITTEN)
-    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.a.id))
+    fork = diverge(gateways, LOST, WRITTEN)
+    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.a.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways["hsmx_cluster"] == "compare"
     assert len(gateways.a.quarantine()) == 13
@@ -381,11 +385,11 @@ def test_lost_peer_slot_forces_a_comparison_with_an_exact_quarantine(gateways: T
 def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
     gateways: TwoGateways, promoted: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The slot was there again, and this gateway went on from it without what had been written before."""
-    fork = part(gateways, LOST, WRITTEN)
-    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", slot_of(SUBSCRIPTION, gateways.a.id))
+    """Otherwise the gateway would resume from the recreated slot, and miss the earlier writes."""
+    fork = diverge(gateways, LOST, WRITTEN)
+    gateways.b.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.a.id))
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(Replacement, "apply", power_fails)
+        patch.setattr(RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.a, gateways.b, fork)
     if promoted:
         rejoined = gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
@@ -402,11 +406,11 @@ def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
     assert rejoined.ways["hsmx_cluster"] == "compare"
 
 
-def test_a_gateway_that_went_back_in_time_is_compared(gateways: TwoGateways) -> None:
+def test_rejoin_compares_a_gateway_restored_to_older_data(gateways: TwoGateways) -> None:
     gateways.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES (%s, 1, gen_random_uuid())", gateways.a.id)
     gateways.settle(gateways.a, gateways.b)
-    fork = part(gateways)
-    # As a reverted disk leaves it: a row that was acknowledged is missing, and the start is another one.
+    fork = diverge(gateways)
+    # Simulate a reverted disk: an acknowledged row is missing, and the start position differs.
     gateways.a.execute("DELETE FROM voucher WHERE id = 7")
     gateways.a.execute("UPDATE hsmx_cluster.incarnation SET incarnation = gen_random_uuid()")
     gateways.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
@@ -425,8 +429,8 @@ def test_a_gateway_that_went_back_in_time_is_compared(gateways: TwoGateways) -> 
 
 
 def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways: TwoGateways) -> None:
-    """The first stream was enabled, the second one never was."""
-    fork = part(gateways, written="INSERT INTO log VALUES (100, 'new')")
+    """The interruption leaves the first stream enabled and the second one disabled."""
+    fork = diverge(gateways, written="INSERT INTO log VALUES (100, 'new')")
     gateways.rejoin(gateways.a, gateways.b, fork)
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, None, SCOPE)
@@ -438,8 +442,8 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways
     assert_in_sync(gateways)
 
 
-def test_a_stream_that_is_new_is_compared(gateways: TwoGateways) -> None:
-    """The first bulk table was declared by an upgrade: its stream was never made, or the other one's place was lost."""
+def test_rejoin_compares_the_tables_of_a_new_stream(gateways: TwoGateways) -> None:
+    """An upgrade has declared the first bulk table, so its stream or the peer's position in it is missing."""
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk SET (slot_name = NONE)")
     gateways.b.execute("DROP SUBSCRIPTION hsmx_cluster_bulk")
@@ -453,7 +457,7 @@ def test_a_stream_that_is_new_is_compared(gateways: TwoGateways) -> None:
 
 
 def test_rejoin_works_in_both_directions(gateways: TwoGateways) -> None:
-    """Each becomes active in turn, and loses something."""
+    """Each gateway becomes active in turn, and is left with unreplicated writes."""
     new = gateways.b
     old = gateways.a
     for number in range(4):
@@ -498,7 +502,7 @@ def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
         assert (local_rows(gateways.a), local_rows(gateways.b)) == untouched
         kept = dict(gateways.a.execute("SELECT id, local_note FROM guest"))
         assert all(kept[guest] in (note, "none") for guest, note in notes.items() if guest in kept)
-        # The other one's turn: a takes over in good order, and b follows it.
+        # Now the reverse: a takes over in a planned handover, and b follows it.
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
             gateways.a.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
         fork = gateways.promote(gateways.a, gateways.b)
@@ -509,7 +513,7 @@ def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
 
 
 def random_write(gateway: Gateway, chance: random.Random) -> int:
-    """Make one random transaction; returns how many shared rows it changed."""
+    """Run one random transaction, and return how many shared rows it changed."""
     number = chance.randint(1, 60)
     other = chance.randint(1, 60)
     guest = str(uuid.UUID(int=number))
@@ -547,8 +551,8 @@ def random_write(gateway: Gateway, chance: random.Random) -> int:
 
 
 def test_restarted_apply_worker_is_stopped_before_a_replacement(gateways: TwoGateways) -> None:
-    """A passive gateway that comes back finds its subscription enabled: the worker held the position, and it failed."""
-    fork = part(gateways)
+    """A restarted passive gateway has a running apply worker, which holds the replication origin."""
+    fork = diverge(gateways)
     gateways.rejoin(gateways.a, gateways.b, fork)
     gateways.settle(gateways.b, gateways.a)
     gateways.b.execute("INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n")

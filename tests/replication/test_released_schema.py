@@ -21,7 +21,7 @@ from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO voucher VALUES (1, 'first')"
-#: Where each release has the functions of PREPARE.
+#: The module in which each release has the functions of PREPARE.
 IMPORTS = {
     "0.1.0": """
 from flask_hsmx_cluster.replication import channel as subscriptions, guard as write_fence
@@ -32,7 +32,7 @@ from flask_hsmx_cluster.replication import subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 """,
 }
-#: What a released database worker does at its start.
+#: The start-up steps of a released replicator.
 PREPARE = """
 import sys
 from flask_hsmx_cluster.replication import schema
@@ -47,7 +47,7 @@ with connect(dsn) as connection:
     write_fence.arm(connection, scope)
     subscriptions.make_slots(connection, scope, peer)
 """
-#: What it may have stored.
+#: The data that a released version may have stored.
 STORED = """
 INSERT INTO hsmx_cluster.quarantine
     (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation, key, new_row)
@@ -56,7 +56,7 @@ CREATE SCHEMA hsmx_cluster_aside;
 CREATE TABLE hsmx_cluster_aside."public.voucher" AS TABLE voucher;
 COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 """
-#: The cluster's functions that its last installation has not written. One may run as superuser.
+#: Selects the cluster's functions that the last installation did not rewrite. Such a function might run as superuser.
 OLD_FUNCTIONS = """
 SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
     AND age(xmin) > (SELECT age(xmin) FROM pg_proc WHERE oid = 'hsmx_cluster.run_as'::regproc)
@@ -77,7 +77,7 @@ def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair
         prepare()
         connection.execute(STORED)
         gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
-        assert schema.node_id(connection) == NODE_IDS[0]
+        assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
         (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.postgres.connections import connect
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.requirements import check_listening
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
@@ -35,7 +35,7 @@ def test_each_address_without_a_listener_is_reported_with_its_cause(pair: Pair) 
 
 def test_missing_listener_appears_in_the_report(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
-        make_roles(connection, [])
+        create_roles(connection, [])
     replicator = Replicator()
     replicator.configure(
         ReplicatorConfig(pair.a.dsn, "a" * 32, None, Scope(()), listen=("127.0.0.1", LATER)), keep_lease=False

@@ -15,8 +15,8 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
 from flask_hsmx_cluster.replication.postgres import owner_rights
-from flask_hsmx_cluster.replication.scope.declare import read
-from flask_hsmx_cluster.replication.scope.scope import Scope, mirror_trigger_sql
+from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from sample_app.firmware.demo_data import demo_rows
 from sample_app.firmware.models import Base
 from sample_app.lab.postgres import PostgresServer
@@ -28,7 +28,7 @@ TIMEOUT_S = 20
 
 
 def publish(connection: psycopg.Connection[Any], scope: Scope) -> None:
-    """Publish what is shared; tables of which only some rows are apart, without TRUNCATE."""
+    """Publish the shared tables. Tables with a row filter get a separate publication without TRUNCATE."""
     for name, truncates in (("whole", True), ("rows", False)):
         tables = []
         for table in scope.shared():
@@ -50,8 +50,11 @@ def publish(connection: psycopg.Connection[Any], scope: Scope) -> None:
 
 
 def prepare(server: PostgresServer, gateway: str) -> Scope:
-    """Make the firmware's tables and the demo's rows on a server, and its triggers; twice, as an upgrade would."""
-    scope = read(Base.metadata).scope
+    """Create the host's tables, demo rows and triggers on a server.
+
+    The triggers are created twice, as by an upgrade.
+    """
+    scope = read_scope(Base.metadata).scope
     engine = create_engine("postgresql+psycopg://", creator=lambda: server.connect(autocommit=False))
     with engine.begin() as connection:
         Base.metadata.create_all(connection)
@@ -62,7 +65,7 @@ def prepare(server: PostgresServer, gateway: str) -> Scope:
     with server.connect() as plain:
         plain.execute("CREATE SCHEMA hsmx_cluster")
         owner_rights.install(plain)
-        for statement in mirror_trigger_sql(scope) * 2:
+        for statement in build_mirror_trigger_sql(scope) * 2:
             plain.execute(statement)
     return scope
 
@@ -112,7 +115,7 @@ def test_mirrored_columns_are_swapped_in_the_first_copy_and_afterwards(pair: Pai
         wait_for_row(b, "SELECT own, other, note FROM port_address WHERE port = 'lan0'", ("b2", "a1", "only this one"))
 
 
-def test_the_hosts_own_writes_are_not_swapped_and_rows_of_the_peer_are(pair: Pair) -> None:
+def test_mirrored_columns_are_swapped_only_in_replicated_rows(pair: Pair) -> None:
     prepare(pair.b, "Gateway B")
     with pair.b.connect() as b:
         b.execute("INSERT INTO port_address VALUES ('lan0', 'mine', 'yours', '')")
@@ -122,7 +125,7 @@ def test_the_hosts_own_writes_are_not_swapped_and_rows_of_the_peer_are(pair: Pai
         assert fetch_value(b, "SELECT own FROM port_address WHERE port = 'lan1'") == "mine"
 
 
-def test_local_rows_and_columns_stay_through_changes_of_kind_and_truncate(pair: Pair) -> None:
+def test_local_rows_and_columns_survive_filter_transitions_and_truncate(pair: Pair) -> None:
     with replicating(pair) as (a, b):
         address = fetch_value(b, "SELECT address FROM interface WHERE kind = 'wan'")
         assert address != fetch_value(a, "SELECT address FROM interface WHERE kind = 'wan'")
@@ -140,7 +143,7 @@ def test_local_rows_and_columns_stay_through_changes_of_kind_and_truncate(pair: 
         assert fetch_value(b, "SELECT address FROM interface WHERE kind = 'wan'") == address
 
 
-def test_tables_of_one_machine_are_untouched(pair: Pair) -> None:
+def test_local_tables_are_not_replicated(pair: Pair) -> None:
     with replicating(pair) as (a, b):
         serial = fetch_value(b, "SELECT serial FROM licence")
         a.execute("UPDATE licence SET serial = 'other'")

@@ -14,10 +14,10 @@ from flask_hsmx_cluster.replication.failover import write_fence
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, GatewayDatabase
-from .tables import SCOPE, TABLES, client, contents
+from .tables import SCOPE, TABLES, connect_as_host, read_contents
 from .test_write_fence import fill
 
-#: Each finds the row with the key 1 there, and would add any other.
+#: Seeding statements. Each does nothing if the row with key 1 exists, and would insert any other row.
 SEEDS = (
     "INSERT INTO t VALUES ({0}, 'seed') ON CONFLICT DO NOTHING",
     "insert into bulk values (1), ({0})\non conflict (id) do nothing returning id",
@@ -46,9 +46,9 @@ def passive(pair: Pair) -> Iterator[GatewayDatabase]:
     gateway.close()
 
 
-def test_seeding_passes_only_if_its_rows_are_there(passive: GatewayDatabase) -> None:
-    before = contents(passive)
-    with client(passive) as connection:
+def test_seeding_on_the_passive_gateway_passes_only_if_its_rows_exist(passive: GatewayDatabase) -> None:
+    before = read_contents(passive)
+    with connect_as_host(passive) as connection:
         for seed in SEEDS:
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one"):
                 connection.execute(seed.format(2).encode())
@@ -58,27 +58,27 @@ def test_seeding_passes_only_if_its_rows_are_there(passive: GatewayDatabase) -> 
             for seed in SEEDS:
                 connection.execute(seed.format(1).encode())
             connection.execute(AT_ONCE)
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
 def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: GatewayDatabase) -> None:
-    before = contents(passive)
-    with client(passive) as connection:
+    before = read_contents(passive)
+    with connect_as_host(passive) as connection:
         for statement in ("UPDATE t SET v = 'new' WHERE v = %s", "DELETE FROM t\nWHERE t.v = %s RETURNING 1"):
             connection.execute(statement.encode(), ("none",))
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one"):
                 connection.execute(statement.encode(), ("old",))
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
 @pytest.mark.parametrize("condition", ["false", "1 = 0"])
-def test_a_statement_that_only_asks_whether_it_may_write_is_refused(passive: GatewayDatabase, condition: str) -> None:
-    with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
+def test_write_permission_probe_is_refused(passive: GatewayDatabase, condition: str) -> None:
+    with connect_as_host(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(f"UPDATE t SET v = v WHERE {condition}".encode())
 
 
-def test_no_transaction_commits_a_row_beside_its_seeding(passive: GatewayDatabase) -> None:
-    before = contents(passive)
+def test_seeding_transaction_cannot_commit_other_rows(passive: GatewayDatabase) -> None:
+    before = read_contents(passive)
     for statements in (
         [AT_ONCE, MISSING],
         [PRESENT, AT_ONCE, MISSING],
@@ -91,14 +91,18 @@ def test_no_transaction_commits_a_row_beside_its_seeding(passive: GatewayDatabas
         [f"WITH gone AS (DELETE FROM bulk) {PRESENT}"],
         ["INSERT INTO t VALUES (1, 'new') ON CONFLICT (id) DO UPDATE SET v = excluded.v"],
     ):
-        with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction), connection.transaction():
+        with (
+            connect_as_host(passive) as connection,
+            pytest.raises(errors.ReadOnlySqlTransaction),
+            connection.transaction(),
+        ):
             for statement in statements:
                 connection.execute(statement.encode())
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
 def test_other_statements_are_refused_before_they_lock_a_row(passive: GatewayDatabase) -> None:
-    with client(passive, autocommit=False) as connection:
+    with connect_as_host(passive, autocommit=False) as connection:
         for statement in (
             "INSERT INTO t VALUES (2)",
             "UPDATE t SET v = 'new' WHERE id = 1",
@@ -110,14 +114,14 @@ def test_other_statements_are_refused_before_they_lock_a_row(passive: GatewayDat
             connection.rollback()
 
 
-def test_nothing_is_admitted_while_changes_are_not_counted(passive: GatewayDatabase) -> None:
+def test_seeding_is_refused_while_row_statistics_are_off(passive: GatewayDatabase) -> None:
     uncounted = passive.server.connect(options="-c track_counts=off")
     with uncounted, pytest.raises(errors.ReadOnlySqlTransaction):
         uncounted.execute(MISSING)
 
 
-def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: GatewayDatabase) -> None:
-    with client(passive, autocommit=False) as connection:
+def test_row_written_before_the_lease_cannot_commit_during_it(passive: GatewayDatabase) -> None:
+    with connect_as_host(passive, autocommit=False) as connection:
         connection.execute(MISSING)
         passive.promote(1)
         with pytest.raises(errors.ReadOnlySqlTransaction):
@@ -125,14 +129,14 @@ def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: Gateway
 
 
 def test_may_write_follows_the_lease(passive: GatewayDatabase, pair: Pair) -> None:
-    engine = create_engine("postgresql+psycopg://", creator=lambda: client(passive, autocommit=False))
+    engine = create_engine("postgresql+psycopg://", creator=lambda: connect_as_host(passive, autocommit=False))
     outside = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     with Session(engine) as session, engine.connect() as connection:
         binds = (engine, session, connection)
         assert not any(map(may_write, binds))
         passive.promote(1)
         assert all(map(may_write, binds))
-        write_fence.revoke(passive.connection)
+        write_fence.revoke_lease(passive.connection)
         assert not any(map(may_write, binds))
         assert not session.in_transaction()
     assert may_write(outside)

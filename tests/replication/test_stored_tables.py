@@ -8,9 +8,9 @@ import sqlalchemy as sa
 
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
-from flask_hsmx_cluster.replication.postgres.stored_tables import still_shared
+from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
-from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.declare import read_scope
 
 from .conftest import Pair
 from .hosted import Hosted
@@ -30,10 +30,12 @@ CREATE TABLE public.languages (id int PRIMARY KEY);
 
 
 def test_patterns_cover_the_replicable_tables_and_later_ones(pair: Pair) -> None:
-    declared = read(None, {"*.*": "shared", "dhcp.log*": "bulk", "dhcp.version": "local", "typo*": "shared"}).scope
+    declared = read_scope(
+        None, {"*.*": "shared", "dhcp.log*": "bulk", "dhcp.version": "local", "typo*": "shared"}
+    ).scope
     with connect(pair.a.dsn) as connection:
         connection.execute(TABLES)
-        assert {table.name: table.kind for table in table_checks.present_scope(connection, declared).tables} == {
+        assert {table.name: table.kind for table in table_checks.restrict_to_existing(connection, declared).tables} == {
             "dhcp.lease": "shared",
             "dhcp.log": "bulk",
             "dhcp.version": "local",
@@ -43,23 +45,23 @@ def test_patterns_cover_the_replicable_tables_and_later_ones(pair: Pair) -> None
         assert (pattern.key, "public.typo*" in pattern.text, pattern.blocking) == ("table_pattern", True, False)
         assert (unknown.key, unknown.text.endswith(": dhcp.cache."), unknown.blocking) == ("table_unknown", True, False)
         connection.execute("CREATE TABLE dhcp.host (id int PRIMARY KEY)")
-        surveyed = requirements.survey(connection, declared, [])["tables"]
+        surveyed = requirements.survey_database(connection, declared, [])["tables"]
     assert surveyed.keys() == {"dhcp.lease", "dhcp.lease_old", "dhcp.log", "dhcp.host"}
     assert all(layout for _declaration, layout in surveyed.values())
 
 
-def test_only_the_pair_that_shares_a_table_keeps_it(pair: Pair) -> None:
+def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) -> None:
     metadata = sa.MetaData()
     for name in ("licenses", "languages"):
         sa.Table(name, metadata, sa.Column("id", sa.Integer, primary_key=True))
-    declared = read(metadata).scope
+    declared = read_scope(metadata).scope
     with connect(pair.a.dsn) as connection:
-        assert still_shared(connection, declared, "a", "b") == []
-    with closing(Hosted(pair, TABLES, declared.keeping({"public.licenses"}))) as gateways:
+        assert list_still_shared(connection, declared, "a", "b") == []
+    with closing(Hosted(pair, TABLES, declared.with_formerly_shared({"public.licenses"}))) as gateways:
         connection = gateways.b.connection
-        assert still_shared(connection, declared, gateways.b.id, "c" * 32) == []
-        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
+        assert list_still_shared(connection, declared, gateways.b.id, "c" * 32) == []
+        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         subscriptions.unpublish(connection)
-        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
+        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]
         write_fence.disarm(connection)
-        assert still_shared(connection, declared, gateways.b.id, gateways.a.id) == []
+        assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == []

@@ -55,7 +55,7 @@ def gateways(pair: Pair) -> Iterator[Hosted]:
     gateways.close()
 
 
-def fork_of(active: Gateway) -> Fork:
+def read_fork(active: Gateway) -> Fork:
     return Fork(2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0])
 
 
@@ -65,11 +65,11 @@ def stop_streams(gateways: Hosted) -> None:
 
 
 def drop_slot(gateway: Gateway, reader: Gateway) -> None:
-    gateway.execute("SELECT pg_drop_replication_slot(%s)", subscriptions.slot_of(SUBSCRIPTION, reader.id))
+    gateway.execute("SELECT pg_drop_replication_slot(%s)", subscriptions.get_slot_name(SUBSCRIPTION, reader.id))
 
 
-def assert_in_step(gateways: Hosted) -> None:
-    """Gateway ``b`` has the data of ``a``, and nothing in quarantine."""
+def assert_in_sync(gateways: Hosted) -> None:
+    """Assert that gateway ``b`` has the data of ``a``, and nothing in quarantine."""
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
     assert gateways.b.quarantine() == ()
@@ -82,8 +82,8 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gat
     peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
     monitor = StreamMonitor()
-    slot = subscriptions.slot_of(SUBSCRIPTION, gateways.b.id)
-    bulk_slot = subscriptions.slot_of(SUBSCRIPTION_BULK, gateways.b.id)
+    slot = subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id)
+    bulk_slot = subscriptions.get_slot_name(SUBSCRIPTION_BULK, gateways.b.id)
 
     def delivered_since(moment: float) -> set[str]:
         deliveries = monitor.poll(gateways.a.connection, setup, writable=True).deliveries
@@ -96,7 +96,10 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gat
         gateways.app(gateways.a, "INSERT INTO voucher VALUES ('new')")
         blockers = {SUBSCRIPTION: None, SUBSCRIPTION_BULK: forgotten.info.backend_pid}
         wait_for(
-            lambda: {each.name: each.blocked_by for each in subscriptions.streams(gateways.b.connection)} == blockers
+            lambda: (
+                {each.name: each.blocked_by for each in subscriptions.read_subscription_states(gateways.b.connection)}
+                == blockers
+            )
         )
         wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
@@ -153,14 +156,14 @@ def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: Hoste
         ),
     ],
 )
-def test_the_trigger_for_long_values_is_put_back(gateways: Hosted, statement: str) -> None:
+def test_long_value_trigger_is_restored(gateways: Hosted, statement: str) -> None:
     gateways.a.execute(statement)
-    assert len(subscriptions.pending_statements(gateways.a.connection, gateways.scope)) == 1
+    assert len(subscriptions.list_pending_statements(gateways.a.connection, gateways.scope)) == 1
     gateways.renew(SCOPE)
-    assert subscriptions.pending_statements(gateways.a.connection, gateways.scope) == []
+    assert subscriptions.list_pending_statements(gateways.a.connection, gateways.scope) == []
 
 
-def test_a_leftover_trigger_for_long_values_stops_no_update(gateways: Hosted) -> None:
+def test_leftover_long_value_trigger_does_not_block_updates(gateways: Hosted) -> None:
     gateways.app(gateways.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
     gateways.a.execute(
         f"CREATE TRIGGER {long_values.TRIGGER} BEFORE UPDATE ON former FOR EACH ROW "
@@ -196,7 +199,7 @@ def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_ar
 
 
 @thorough
-def test_deletions_have_no_base_if_both_slots_are_lost(gateways: Hosted) -> None:
+def test_quarantined_deletions_have_no_old_row_if_both_slots_are_lost(gateways: Hosted) -> None:
     fork = delete_without_a_slot(gateways)
     drop_slot(gateways.b, gateways.a)
     gateways.rejoin(gateways.a, gateways.b, fork)
@@ -216,19 +219,19 @@ def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_prom
     drop_slot(gateways.a, gateways.b)
     drop_slot(gateways.b, gateways.a)
     gateways.app(gateways.a, "INSERT INTO voucher VALUES ('sold')")
-    gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a))
+    gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a))
     if promoted:
         assert ({"code": "old"}, None) in deletions(gateways.b)
     else:
-        assert_in_step(gateways)
+        assert_in_sync(gateways)
 
 
 def test_a_slot_that_was_dropped_is_not_silently_created_again(gateways: Hosted) -> None:
     stop_streams(gateways)
     drop_slot(gateways.a, gateways.b)
     gateways.a.execute("UPDATE hsmx_cluster.node SET joined_system = '1'")
-    subscriptions.make_first_slots(gateways.a.connection, gateways.scope, gateways.b.id)
-    assert subscriptions.lost(gateways.a.connection, subscriptions.slot_of(SUBSCRIPTION, gateways.b.id))
+    subscriptions.create_initial_slots(gateways.a.connection, gateways.scope, gateways.b.id)
+    assert subscriptions.is_slot_lost(gateways.a.connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id))
 
 
 # -- the cluster's publications and subscriptions --------------------------------------------------------------------
@@ -253,17 +256,17 @@ def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
     gateways.a.execute(change.format(publication))
     gateways.app(gateways.a, WRITES)
     gateways.a.execute(undo.format(publication))
-    assert publication_checks.altered_publications(gateways.a.connection) == [publication]
+    assert publication_checks.find_altered_publications(gateways.a.connection) == [publication]
     gateways.renew(SCOPE)
-    assert publication_checks.altered_publications(gateways.a.connection) == []
-    ways = gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a)).ways
+    assert publication_checks.find_altered_publications(gateways.a.connection) == []
+    ways = gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a)).ways
     compared = SUBSCRIPTION_BULK if publication == "hsmx_cluster_bulk" else SUBSCRIPTION
     assert [name for name, strategy in ways.items() if strategy == "compare"] == [compared]
-    assert_in_step(gateways)
+    assert_in_sync(gateways)
 
 
-def test_the_digest_of_the_tables_follows_their_definition_and_not_their_rows(gateways: Hosted) -> None:
-    digests = [publication_checks.tables_digest(gateways.a.connection)]
+def test_tables_digest_changes_with_the_schema_but_not_with_rows(gateways: Hosted) -> None:
+    digests = [publication_checks.read_tables_digest(gateways.a.connection)]
     for statement in (
         "TRUNCATE log; ANALYZE",
         "ALTER TABLE log REPLICA IDENTITY NOTHING",
@@ -271,39 +274,41 @@ def test_the_digest_of_the_tables_follows_their_definition_and_not_their_rows(ga
         "ALTER TABLE voucher DROP minutes",
     ):
         gateways.a.execute(statement)
-        digests.append(publication_checks.tables_digest(gateways.a.connection))
+        digests.append(publication_checks.read_tables_digest(gateways.a.connection))
     assert digests[0] == digests[1]
     assert len(set(digests)) == 4
 
 
-def test_migrations_are_no_change_of_the_publications(gateways: Hosted) -> None:
+def test_migrations_do_not_count_as_altered_publications(gateways: Hosted) -> None:
     gateways.migrate("ALTER TABLE port ADD note text; ALTER TABLE port ALTER rules TYPE varchar; DROP TABLE tag")
     gateways.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
     gateways.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
     gateways.a.execute("VACUUM (FULL, FREEZE) pg_publication, pg_publication_rel")
-    assert publication_checks.altered_publications(gateways.a.connection) == []
+    assert publication_checks.find_altered_publications(gateways.a.connection) == []
 
 
 @pytest.mark.parametrize("downgraded", [True, False])
-def test_recreated_publications_cost_the_slots_unless_an_older_version_has_run(
+def test_recreated_publications_drop_the_slots_unless_an_older_version_has_run(
     gateways: Hosted, downgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection = gateways.a.connection
     if downgraded:
         connection.execute(schema._FUNCTIONS)
     with monkeypatch.context() as older:
-        older.setattr(publication_checks, "record", lambda _connection: None)
+        older.setattr(publication_checks, "record_publications", lambda _connection: None)
         subscriptions.publish(connection, gateways.scope)
     schema.install(connection, gateways.a.id, gateways.b.id)
     subscriptions.publish(connection, gateways.scope)
-    assert subscriptions.lost(connection, subscriptions.slot_of(SUBSCRIPTION, gateways.b.id)) != downgraded
+    assert (
+        subscriptions.is_slot_lost(connection, subscriptions.get_slot_name(SUBSCRIPTION, gateways.b.id)) != downgraded
+    )
 
 
-def test_a_migration_hides_no_change_of_a_publication(gateways: Hosted) -> None:
+def test_altered_publication_is_still_detected_after_a_migration(gateways: Hosted) -> None:
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
     gateways.migrate("ALTER TABLE route ADD note text")
-    assert publication_checks.altered_publications(gateways.a.connection) == ["hsmx_cluster_rows"]
+    assert publication_checks.find_altered_publications(gateways.a.connection) == ["hsmx_cluster_rows"]
 
 
 @pytest.mark.parametrize(
@@ -317,21 +322,21 @@ def test_a_migration_hides_no_change_of_a_publication(gateways: Hosted) -> None:
 def test_a_changed_subscription_is_restored_without_quarantining_old_rows(gateways: Hosted, change: str) -> None:
     gateways.b.connection.execute(change.encode())
     gateways.app(gateways.a, WRITES)
-    gateways.rejoin(gateways.b, gateways.a, fork_of(gateways.a))
-    assert [(each.enabled, each.altered) for each in subscriptions.streams(gateways.b.connection)] == [
+    gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a))
+    assert [(each.enabled, each.altered) for each in subscriptions.read_subscription_states(gateways.b.connection)] == [
         (True, False)
     ] * 2
-    assert_in_step(gateways)
+    assert_in_sync(gateways)
 
 
 # -- other people's publications -------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("tables", ["ALL TABLES", pytest.param("TABLES IN SCHEMA hsmx_cluster", marks=thorough)])
-def test_a_publication_of_all_tables_stops_no_resync(gateways: Hosted, tables: str) -> None:
+def test_publication_for_all_tables_does_not_block_a_resync(gateways: Hosted, tables: str) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(f"CREATE PUBLICATION reporting FOR {tables}")
-        assert list(publication_checks.check_foreign(gateway.connection)) == []
+        assert list(publication_checks.check_foreign_publications(gateway.connection)) == []
     gateways.renew(SCOPE)
     stop_streams(gateways)
     gateways.app(gateways.a, WRITES)
@@ -339,13 +344,13 @@ def test_a_publication_of_all_tables_stops_no_resync(gateways: Hosted, tables: s
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_a_publication_that_makes_writes_fail_is_named_and_loses_the_clusters_tables(gateways: Hosted) -> None:
+def test_foreign_publication_that_breaks_writes_is_reported_and_loses_cluster_tables(gateways: Hosted) -> None:
     gateways.b.execute(
         """CREATE PUBLICATION by_key FOR TABLE voucher WHERE (code > 'a'), licence;
         CREATE PUBLICATION inserts FOR TABLE log WHERE (id > 0) WITH (publish = 'insert')"""
     )
-    assert list(publication_checks.check_foreign(gateways.b.connection)) == []
+    assert list(publication_checks.check_foreign_publications(gateways.b.connection)) == []
     gateways.b.execute("CREATE PUBLICATION reporting FOR TABLE port (name), hsmx_cluster.node (term)")
-    (finding,) = publication_checks.check_foreign(gateways.b.connection)
+    (finding,) = publication_checks.check_foreign_publications(gateways.b.connection)
     assert finding.text == "The publication reporting makes UPDATE or DELETE fail on the shared table public.port."
     assert gateways.b.execute("UPDATE hsmx_cluster.node SET term = 7 RETURNING term") == [(7,)]

@@ -30,7 +30,7 @@ def gateways(pair: Pair) -> Iterator[TwoGateways]:
 
 
 def restore_disk_after(gateway: Gateway, meanwhile: Callable[[], None]) -> None:
-    """Let a gateway's disk be again what it was before something happened."""
+    """Restore a gateway's disk to its state before some action."""
     data = gateway.server.data
     saved = data.with_name("saved")
     gateway.connection.close()
@@ -48,7 +48,7 @@ def restore_disk_after(gateway: Gateway, meanwhile: Callable[[], None]) -> None:
 
 
 def revert(gateways: TwoGateways) -> None:
-    """Gateway ``a`` loses what ``b`` has had of it since its disk was copied, and writes something else."""
+    """Revert the disk of ``a``, so that it loses writes that ``b`` already has, and then write other rows."""
 
     def lost() -> None:
         gateways.a.execute(
@@ -62,7 +62,7 @@ def revert(gateways: TwoGateways) -> None:
 
 
 def revert_passive(gateways: TwoGateways) -> None:
-    """Gateway ``b`` loses a row that both have confirmed, and PostgreSQL goes on behind it."""
+    """Revert the disk of ``b``, so that it loses a confirmed row, while replication resumes after that row."""
 
     def confirmed() -> None:
         flush_control_of_b(gateways).ensure_running()
@@ -97,8 +97,8 @@ def may_follow(gateways: TwoGateways) -> bool:
         return flush_control_of_b(gateways)._may_follow(own, peer)
 
 
-def grow_past(gateway: Gateway, position: str) -> None:
-    """Let a gateway's log be longer than that, by what concerns nobody else."""
+def grow_wal_past(gateway: Gateway, position: str) -> None:
+    """Grow a gateway's WAL past a position with writes that are not replicated."""
     while not fetch_one(gateway.connection, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", position):
         gateway.execute("SELECT pg_switch_wal()")
         gateway.execute("CREATE TABLE of_its_own AS SELECT 1 AS n")
@@ -133,12 +133,12 @@ def test_database_that_went_back_in_time_forces_a_comparison(
     replicator.close()
 
     flush_control_of_b(gateways)._run()
-    assert not any(stream.enabled for stream in subscriptions.streams(gateways.b.connection))
+    assert not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin.Replacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, fork)
-    gateways.a.execute("SELECT pg_switch_wal()")  # from now on the position alone tells nothing
+    gateways.a.execute("SELECT pg_switch_wal()")  # from now on the WAL position alone does not reveal the rollback
     gateways.a.execute("INSERT INTO log VALUES (2, 'new')")
     assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
     assert len(gateways.b.quarantine()) == 500
@@ -151,21 +151,21 @@ def test_database_that_went_back_in_time_forces_a_comparison(
 
 
 def test_wal_grown_past_the_received_position_still_reveals_the_rollback(gateways: TwoGateways) -> None:
-    """The active gateway's disk was put back while it was active, and clients wrote on at once."""
+    """The active gateway's disk is reverted while it is active, and clients resume writing immediately."""
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     revert(gateways)
-    timelines.assign_incarnation(
-        gateways.a.connection, gateways.a.id
-    )  # as its replicator does before anybody may write
+    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)  # as the replicator does before it allows writes
     (position,) = (
-        each.origin_lsn for each in subscriptions.streams(gateways.b.connection) if each.name == SUBSCRIPTION
+        each.origin_lsn
+        for each in subscriptions.read_subscription_states(gateways.b.connection)
+        if each.name == SUBSCRIPTION
     )
-    grow_past(gateways.a, position)
+    grow_wal_past(gateways.a, position)
     assert "it restarted at" in detect_older_publisher(
         gateways.a.connection, gateways.a.id, position, gateways.b.connection
     )
     flush_control_of_b(gateways)._run()
-    assert not any(stream.enabled for stream in subscriptions.streams(gateways.b.connection))
+    assert not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
     fork = gateways.promote(gateways.a, gateways.b)
     assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
     assert len(gateways.b.quarantine()) == 500, "what both had confirmed is kept"
@@ -174,14 +174,14 @@ def test_wal_grown_past_the_received_position_still_reveals_the_rollback(gateway
     assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
 
 
-def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_it_logs(gateways: TwoGateways) -> None:
-    """The other one has taken over meanwhile: it has all, and the older one must fetch what its disk has lost."""
+def test_gateway_with_a_reverted_disk_is_compared_regardless_of_wal_growth(gateways: TwoGateways) -> None:
+    """The peer has taken over with all data, so the reverted gateway must fetch what its disk has lost."""
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     revert(gateways)
-    timelines.begin(gateways.a.connection)
+    timelines.record_start_lsn(gateways.a.connection)
     gateways.a.execute("DELETE FROM voucher WHERE id = 1000")
     fork = gateways.promote(gateways.b, gateways.a)
-    grow_past(gateways.a, fork.lsn)
+    grow_wal_past(gateways.a, fork.lsn)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "This gateway's database went back" in rejoined.reasons[0]
@@ -190,7 +190,7 @@ def test_a_gateway_that_comes_back_with_an_older_disk_is_compared_however_much_i
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_a_server_that_only_crashed_has_not_gone_back(gateways: TwoGateways) -> None:
+def test_server_crash_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> None:
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     gateways.a.execute("INSERT INTO voucher VALUES (1, 'one')")
     gateways.settle(gateways.a, gateways.b)
@@ -199,7 +199,9 @@ def test_a_server_that_only_crashed_has_not_gone_back(gateways: TwoGateways) -> 
     gateways.a.server.start()
     gateways.a.connection = connect(gateways.a.server.dsn)
     (position,) = (
-        each.origin_lsn for each in subscriptions.streams(gateways.b.connection) if each.name == SUBSCRIPTION
+        each.origin_lsn
+        for each in subscriptions.read_subscription_states(gateways.b.connection)
+        if each.name == SUBSCRIPTION
     )
     assert timelines.detect_older_former_active(gateways.a.connection, position) == ""
     assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
@@ -207,7 +209,9 @@ def test_a_server_that_only_crashed_has_not_gone_back(gateways: TwoGateways) -> 
     gateways.a.execute("INSERT INTO voucher VALUES (2, 'two')")
     gateways.settle(gateways.a, gateways.b)
     (position,) = (
-        each.origin_lsn for each in subscriptions.streams(gateways.b.connection) if each.name == SUBSCRIPTION
+        each.origin_lsn
+        for each in subscriptions.read_subscription_states(gateways.b.connection)
+        if each.name == SUBSCRIPTION
     )
     assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
     assert timelines.detect_older_former_active(gateways.a.connection, position) == ""
@@ -215,13 +219,15 @@ def test_a_server_that_only_crashed_has_not_gone_back(gateways: TwoGateways) -> 
 
 @pytest.mark.parametrize("late", [False, True])
 def test_restored_passive_gateway_is_compared(gateways: TwoGateways, late: bool) -> None:
-    """It was taken for one that has all, and after a fail-over a write that both had confirmed was missing."""
+    """Otherwise it would count as up to date, and a failover would lose a confirmed write."""
     revert_passive(gateways)
-    grow_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
-    if late:  # its agent begins long after its server
+    grow_wal_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    if late:  # the agent starts long after the server
         gateways.b.execute("CHECKPOINT")
     flush_control_of_b(gateways).ensure_running()
-    wait_for(lambda: not any(stream.enabled for stream in subscriptions.streams(gateways.b.connection)))
+    wait_for(
+        lambda: not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
+    )
     rejoined = gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
     assert set(rejoined.ways.values()) == {"compare"}
     assert "This gateway's database went back" in rejoined.reasons[0]
@@ -231,11 +237,11 @@ def test_restored_passive_gateway_is_compared(gateways: TwoGateways, late: bool)
 
 
 def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGateways) -> None:
-    """The one that had noted it was lost meanwhile, and comes back to one that lacks what both had confirmed."""
+    """The gateway that recorded the peer's position returns to an active peer that lacks confirmed writes."""
     revert_passive(gateways)
-    timelines.begin(gateways.b.connection)
+    timelines.record_start_lsn(gateways.b.connection)
     fork = gateways.promote(gateways.b, gateways.a)
-    grow_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    grow_wal_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
     gateways.b.restart()
     timelines.assign_incarnation(gateways.b.connection, gateways.b.id)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
@@ -248,16 +254,16 @@ def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGa
 
 
 @pytest.mark.parametrize("put_back", ["active", "passive"])
-def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
+def test_comparison_interrupted_by_a_failover_is_repeated(
     gateways: TwoGateways, put_back: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What proved that one of them had gone back was gone, and they differed for good."""
+    """Otherwise the evidence of the rollback would be lost, and the gateways would differ permanently."""
     if put_back == "active":
         timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
         revert(gateways)
     else:
         revert_passive(gateways)
-        timelines.begin(gateways.b.connection)
+        timelines.record_start_lsn(gateways.b.connection)
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
         patch.setattr(rejoin.Replacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
@@ -269,7 +275,7 @@ def test_a_comparison_that_a_fail_over_interrupts_is_not_forgotten(
     assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == (), "once is enough"
 
 
-def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(gateways: TwoGateways) -> None:
+def test_passive_gateway_restart_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> None:
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     for number, end in enumerate((gateways.b.server.stop, gateways.b.server.kill, gateways.a.server.kill)):
         assert may_follow(gateways)
@@ -282,7 +288,7 @@ def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(gateways: T
         end()
         gateway.server.start()
         gateway.connection = connect(gateway.server.dsn)
-        timelines.begin(gateway.connection)
+        timelines.record_start_lsn(gateway.connection)
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
     assert may_follow(gateways)
     fork = gateways.promote(gateways.b, gateways.a)
@@ -293,7 +299,7 @@ def test_a_passive_gateway_that_was_only_restarted_has_not_gone_back(gateways: T
 
 def test_peer_role_may_only_record_its_position(gateways: TwoGateways) -> None:
     timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
-    access.grant_shared(gateways.a.connection)
+    access.grant_peer_privileges(gateways.a.connection)
     with gateways.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
         timelines.record_position(gateways.b.connection, peer)

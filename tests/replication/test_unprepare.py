@@ -24,12 +24,12 @@ SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 
 
 class PowerLoss(Exception):
-    """The machine is off."""
+    """Simulates a power loss."""
 
 
 @pytest.fixture
 def server(servers_directory: Path) -> Iterator[PostgresServer]:
-    """A stock server with the firmware's database, and with settings that an administrator has changed."""
+    """A default server with the host's database, and with settings that an administrator has changed."""
     server = PostgresServer(servers_directory / "bare", addresses=["localhost"], port=free_port())
     server.create()
     try:
@@ -50,7 +50,7 @@ def server(servers_directory: Path) -> Iterator[PostgresServer]:
 
 
 def _read_prepared_state(server: PostgresServer) -> dict[str, Any]:
-    """Return all that preparing changes."""
+    """Return all server state that ``prepare`` changes."""
     with server.connect() as connection:
         queries = {
             "roles": "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_'",
@@ -79,7 +79,7 @@ def _fail_after(step: Callable[..., object]) -> Callable[..., None]:
 
 
 def test_server_prepared_by_version_0_1_is_unprepared(server: PostgresServer, tmp_path: Path) -> None:
-    """It noted no former values."""
+    """Version 0.1 did not record the original settings."""
     before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     with pytest.MonkeyPatch.context() as patch:
@@ -129,7 +129,7 @@ def test_unprepare_leaves_nothing_behind(
 
 
 def _upgrade_files(server: PostgresServer) -> None:
-    """Do to the data directory's files what pg_upgradecluster does, and restart."""
+    """Change the data directory's files as pg_upgradecluster does, and restart."""
     server.stop()
     for path in server.data.glob("hsmx_cluster*"):
         path.unlink()
@@ -140,7 +140,9 @@ def _upgrade_files(server: PostgresServer) -> None:
 
 def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server_certificate, "_candidate_locations", lambda _connection: [server_certificate.LEGACY_FILES])
+        patch.setattr(
+            server_certificate, "_list_candidate_locations", lambda _connection: [server_certificate.LEGACY_FILES]
+        )
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, LINKS, path)
     assert (server.data / "hsmx_cluster_server.crt").exists()
@@ -160,7 +162,7 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
     stored = Credentials.load(path)
     assert stored is not None
     with connect(stored.dsn) as connection:
-        prepare.bring_up_to_date(connection)
+        prepare.upgrade_preparation(connection)
     with (server.data / "postgresql.conf").open("a") as conf:
         conf.write("ssl = on\n")
     _upgrade_files(server)
@@ -181,7 +183,7 @@ def test_the_hosts_own_server_crt_stays_untouched(server: PostgresServer, tmp_pa
     if older:
         _prepare_as_version_0_2(server, path)
     certificate = commands.prepare(server.dsn, None, LINKS, path).credentials.certificate
-    for file in server.data.glob("hsmx_cluster*"):  # a major upgrade leaves them behind
+    for file in server.data.glob("hsmx_cluster*"):  # a major upgrade does not carry these files over
         file.unlink()
     server.stop()
     server.start()

@@ -33,7 +33,7 @@ def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateway
     gateways.close()
 
 
-def result_of(gateways: TwoGateways, name: str, **parameters: Any) -> TableResult:
+def get_table_result(gateways: TwoGateways, name: str, **parameters: Any) -> TableResult:
     return next(table for table in gateways.verify(gateways.a, gateways.b, **parameters).tables if table.table == name)
 
 
@@ -84,7 +84,7 @@ def test_each_difference_is_found(gateways: TwoGateways, chunk: int) -> None:
     assert not result.equal
 
 
-def test_many_differences_are_bounded(gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reported_differences_are_limited_in_number(gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 10)
     gateways.b.execute("UPDATE voucher SET minutes = -1")
     (voucher,) = (
@@ -95,7 +95,7 @@ def test_many_differences_are_bounded(gateways: TwoGateways, monkeypatch: pytest
     assert not voucher.equal
 
 
-def test_writes_that_are_under_way_are_no_difference(gateways: TwoGateways) -> None:
+def test_concurrent_writes_are_not_reported_as_differences(gateways: TwoGateways) -> None:
     ended = threading.Event()
 
     def write() -> None:
@@ -134,11 +134,11 @@ def test_a_passive_gateway_that_lags_is_waited_for(gateways: TwoGateways) -> Non
 def test_passive_gateway_that_does_not_stream_is_awaited_or_reported_as_behind(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its slots are idle then. That was taken for "has everything", and the data for different."""
+    """Idle slots must not be taken to mean that the passive gateway has caught up."""
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     gateways.a.execute("INSERT INTO voucher VALUES (1000, 'late')")
     monkeypatch.setattr(verify_module, "APPLY_TIMEOUT_S", 0.2)
-    voucher = result_of(gateways, "voucher")
+    voucher = get_table_result(gateways, "voucher")
     assert "still catching up" in voucher.problem
     assert not voucher.differing
     assert not voucher.equal
@@ -169,7 +169,7 @@ def test_missing_column_is_reported(gateways: TwoGateways) -> None:
 
 
 def test_host_function_that_shadows_a_builtin_is_not_called(gateways: TwoGateways) -> None:
-    """It would be, with a superuser's rights, where its parameters fit better."""
+    """A host function with better matching parameters would otherwise run with superuser rights."""
     for gateway in (gateways.a, gateways.b):
         gateway.execute("CREATE TABLE seen (role name); GRANT ALL ON seen TO PUBLIC")
         gateway.execute(
@@ -188,18 +188,18 @@ def test_difference_is_found_despite_differing_collations(pair: Pair) -> None:
         "FROM generate_series(1, 30000) n"
     )
     gateways.settle(gateways.a, gateways.b)
-    assert result_of(gateways, "note").equal
+    assert get_table_result(gateways, "note").equal
     missing = gateways.b.execute(
         "DELETE FROM note WHERE code IN ((SELECT max(code) FROM note), md5('7')) RETURNING code"
     )
-    assert result_of(gateways, "note").differing == tuple(sorted(missing))
+    assert get_table_result(gateways, "note").differing == tuple(sorted(missing))
     gateways.close()
 
 
 @pytest.mark.thorough
 def test_duplicate_key_on_the_passive_gateway_is_a_difference(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE log DROP CONSTRAINT log_pkey; INSERT INTO log VALUES (3, 'line')")
-    assert result_of(gateways, "log").differing == (("3",),)
+    assert get_table_result(gateways, "log").differing == (("3",),)
 
 
 @pytest.mark.thorough
@@ -211,18 +211,18 @@ def test_output_settings_of_the_servers_do_not_affect_the_result(pair: Pair) -> 
         database = gateway.connection.info.dbname
         gateway.execute(f"ALTER DATABASE {database} SET extra_float_digits = -10")
         gateway.execute(f"ALTER DATABASE {database} SET TimeZone = '{zone}'")
-    assert result_of(gateways, "note").equal
+    assert get_table_result(gateways, "note").equal
     gateways.b.execute("UPDATE note SET rate = rate + 1e-15")
-    assert result_of(gateways, "note").differing == (("1",),)
+    assert get_table_result(gateways, "note").differing == (("1",),)
     gateways.close()
 
 
-def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other_table(gateways: TwoGateways) -> None:
+def test_unpublished_or_unreadable_table_is_not_equal_and_others_are_still_compared(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster DROP TABLE room, guest")
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster ADD TABLE guest (id)")
     gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
     with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
-        access.grant_shared(active)
+        access.grant_peer_privileges(active)
         active.execute(f"REVOKE ALL ON public.stay FROM {PEER_ROLE}; SET ROLE {PEER_ROLE}")
         tables = verify_module.verify(active, passive, gateways.scope, gateways.b.id).tables
     assert {table.table for table in tables if table.problem} == {"room", "guest", "stay"}
@@ -237,7 +237,7 @@ def test_what_is_not_published_or_cannot_be_read_is_not_equal_and_hides_no_other
         pytest.param(range(100), [None], (("9",),), 0, id="written all the time, and missing"),
     ],
 )
-def test_a_row_that_is_being_written_differs_only_if_the_passive_gateway_does_not_follow(
+def test_changing_row_differs_only_if_the_passive_gateway_does_not_replicate(
     gateways: TwoGateways,
     monkeypatch: pytest.MonkeyPatch,
     active_values: Any,
@@ -250,14 +250,16 @@ def test_a_row_that_is_being_written_differs_only_if_the_passive_gateway_does_no
         gateways.b.connection.info.port: cycle(passive_values),
     }
     assert len(readings) == 2
-    monkeypatch.setattr(verify_module, "digests_of", lambda server, *_: {("9",): next(readings[server.info.port])})
+    monkeypatch.setattr(
+        verify_module, "read_key_digests", lambda server, *_: {("9",): next(readings[server.info.port])}
+    )
     gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
-    voucher = result_of(gateways, "voucher")
+    voucher = get_table_result(gateways, "voucher")
     assert (voucher.differing, voucher.unsettled) == (differing, unsettled)
 
 
-def repaired(gateways: TwoGateways) -> repair.Repair:
-    """Repair as the worker does, and resync as the agent then does."""
+def repair_and_resync(gateways: TwoGateways) -> repair.RepairResult:
+    """Repair as the replicator does, and then resync as the agent does."""
     with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
         result = gateways.verify(gateways.a, gateways.b)
         outcome = repair.quarantine_differences(Replicas(active, passive, gateways.scope, gateways.b.id), result)
@@ -266,13 +268,13 @@ def repaired(gateways: TwoGateways) -> repair.Repair:
     return outcome
 
 
-def kept_values(gateways: TwoGateways, table: str, column: str) -> list[Any]:
+def read_quarantined_values(gateways: TwoGateways, table: str, column: str) -> list[Any]:
     return sorted(
         row.new_row[column] or "" for row in gateways.b.quarantine() if row.table_name == table and row.new_row
     )
 
 
-def test_a_repair_brings_the_active_gateways_rows_and_quarantines_the_others(
+def test_repair_copies_the_active_gateways_rows_and_quarantines_the_replaced_ones(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(verify_module, "MAX_KEYS", 5)
@@ -281,11 +283,11 @@ def test_a_repair_brings_the_active_gateways_rows_and_quarantines_the_others(
         UPDATE voucher SET code = 'other' WHERE id = 9; DELETE FROM voucher WHERE id = 50;
         INSERT INTO voucher VALUES (99, 'code50'); UPDATE guest SET name = 'Wrong' WHERE id = '{G1}';
         UPDATE log SET line = 'bent'""")
-    assert set(repaired(gateways).tables) == {"voucher", "guest", "log"}
+    assert set(repair_and_resync(gateways).tables) == {"voucher", "guest", "log"}
     assert gateways.verify(gateways.a, gateways.b).equal
-    assert kept_values(gateways, "voucher", "code") == ["code50", "other"]
-    assert kept_values(gateways, "guest", "name") == ["Wrong"]
-    assert kept_values(gateways, "log", "line") == ["bent"] * 20
+    assert read_quarantined_values(gateways, "voucher", "code") == ["code50", "other"]
+    assert read_quarantined_values(gateways, "guest", "name") == ["Wrong"]
+    assert read_quarantined_values(gateways, "log", "line") == ["bent"] * 20
     assert gateways.b.execute("SELECT local_note FROM guest WHERE id = %s", G1) == [("b Ann",)]
     assert gateways.a.execute("SELECT code FROM voucher WHERE id = 9") == [("code9",)]
 
@@ -296,7 +298,7 @@ def test_a_repair_of_a_table_without_key_quarantines_the_surplus_row(pair: Pair)
     gateways.a.execute("INSERT INTO note VALUES ('a'), ('b')")
     gateways.settle(gateways.a, gateways.b)
     gateways.b.execute("INSERT INTO note VALUES ('a')")
-    assert repaired(gateways) == repair.Repair(("note",), 1)
+    assert repair_and_resync(gateways) == repair.RepairResult(("note",), 1)
     assert gateways.b.execute("SELECT line FROM note ORDER BY 1") == [("a",), ("b",)]
     gateways.close()
 

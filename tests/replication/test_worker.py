@@ -28,8 +28,8 @@ SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
-def replicator_of(gateway: GatewayDatabase) -> Replicator:
-    """Return one that was told its set-up."""
+def build_replicator(gateway: GatewayDatabase) -> Replicator:
+    """Return a configured replicator."""
     replicator = Replicator()
     peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
@@ -48,9 +48,9 @@ def count_pending_changes(gateway: GatewayDatabase) -> int:
 
 
 def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) -> None:
-    """Its slot is the source of the quarantine. It was moved on every second, from the first second on."""
+    """The slot is the source of the quarantine, so it must not be advanced before the rejoin."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(gateway)
+    replicator = build_replicator(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
     before = count_pending_changes(gateway)
@@ -64,9 +64,9 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) 
 
 
 def test_incarnation_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
-    """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
+    """Confirmed writes follow the incarnation record, so it reveals a restore to an earlier state (``back_in_time``)."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(gateway)
+    replicator = build_replicator(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
     before = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
@@ -90,16 +90,16 @@ def slots(gateway: GatewayDatabase) -> list[str]:
 
 
 def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) -> None:
-    """Its slot would hold WAL until the disk is full, and commits would wait for it for ever."""
+    """Otherwise the slot would retain WAL until the disk is full, and commits would wait forever."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(gateway)
+    replicator = build_replicator(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     commit_mode.set_standby_name(gateway.connection, SUBSCRIPTION)
     assert slots(gateway) == [slot_name(gateway.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
     assert slots(gateway) == []
-    assert commit_mode.configured_standby_name(gateway.connection) == ""
-    gateway.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
+    assert commit_mode.read_configured_standby_name(gateway.connection) == ""
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway stays active
     gateway.close()
     replicator.close()
 
@@ -108,14 +108,14 @@ def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) ->
 def test_gateway_with_a_recreated_node_store_joins_as_new(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, interrupted: bool
 ) -> None:
-    """It would have gone on where its former self had stopped, and lacked all that was written before it joined."""
+    """Otherwise it would resume from its old position, and miss the writes made before it joined."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     b.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     for node_id, joined in ((b.node_id, "7"), ("c" * 32, None)):
         setup = ReplicatorConfig(b.server.dsn, node_id, peer, SCOPE)
@@ -125,7 +125,7 @@ def test_gateway_with_a_recreated_node_store_joins_as_new(
                 replicator.configure(setup, keep_lease=False)
         replicator.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
-        assert len(subscriptions.streams(b.connection)) == (1 if joined else 0)
+        assert len(subscriptions.read_subscription_states(b.connection)) == (1 if joined else 0)
     for closable in (a, b, replicator):
         closable.close()
 
@@ -134,14 +134,14 @@ def test_gateway_with_a_recreated_node_store_joins_as_new(
 def follower_with_sequences(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[tuple[GatewayDatabase, Replicator]]:
-    """A gateway that follows another one and has sequences of a table that nobody declared, and its replicator."""
+    """A passive gateway with sequences of an undeclared table, and its replicator."""
     tables = f"{TABLE}; CREATE TABLE batch (id serial, old serial); INSERT INTO batch DEFAULT VALUES"
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, tables)
     a.promote(1)
     b.follow(a)
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
     replicator.maintain_passive()
@@ -162,7 +162,7 @@ def follower_with_sequences(
 def test_dropped_sequence_does_not_block_a_promotion(
     follower_with_sequences: tuple[GatewayDatabase, Replicator], migration: str
 ) -> None:
-    """Shared data stayed read-only on the only gateway that was left."""
+    """Otherwise shared data would stay read-only on the only remaining gateway."""
     gateway, replicator = follower_with_sequences
     gateway.connection.execute(migration.encode())
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
@@ -177,7 +177,7 @@ def test_sequences_are_maintained_after_migrations(follower_with_sequences: tupl
 
 
 def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> None:
-    """Between its end and the drop it had logged in again: "is active for PID", and the set-up failed."""
+    """The peer may reconnect between the end of its session and the drop, which then fails with "is active for PID"."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     with b.server.connect() as connection:
@@ -188,47 +188,47 @@ def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> No
         subscriptions.drop_all_slots(a.connection)
         assert slots(a) == []
         subscriptions.forget_subscriptions(b.connection)
-        subscriptions.make_slots(a.connection, SCOPE, a.peer_id)
+        subscriptions.create_slots(a.connection, SCOPE, a.peer_id)
     a.close()
     b.close()
 
 
 def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -> None:
-    """Its role is active, but its server had been down: the tending was sometimes faster than the promotion."""
+    """After a server outage, the active gateway's periodic maintenance may run before its promotion."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     b.wait_for(a)
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     replicator.maintain_active()
     with pytest.raises(RequestRefused):
         replicator.get_fork_point()
-    assert [stream.name for stream in subscriptions.streams(b.connection)] == [SUBSCRIPTION]
+    assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
     replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
     assert replicator.get_fork_point()["lsn"] != "0/0"
-    assert subscriptions.streams(b.connection) == []
+    assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
 
 
 def test_applied_positions_are_cleared_when_following_another_server(pair: Pair) -> None:
-    """The other gateway got a new disk: its log begins anew, and a rejoin would have left out what lies before."""
+    """A peer with a new disk starts a new WAL, so the old positions would make a rejoin skip changes."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     a.connection.execute("UPDATE hsmx_cluster.node SET fork_lsn = 'F/0', fork_bulk_lsn = 'F/0', joined_system = '7'")
     b.follow(a)
-    replicator = replicator_of(a)
+    replicator = build_replicator(a)
     replicator.follower_monitor.poll()
     assert replicator.get_fork_point()["lsn"] == replicator.get_fork_point()["bulk_lsn"] == "0/0"
     for closable in (a, b, replicator):
         closable.close()
 
 
-def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pair) -> None:
-    """A first copy that wrote more than a slot may keep left the tending in errors for ever."""
+def test_lost_fork_slot_is_recreated_once_the_gateway_replicates(pair: Pair) -> None:
+    """An initial copy that exceeds the slot's WAL limit must not make the periodic maintenance fail forever."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
@@ -241,7 +241,7 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
         connection.execute("CHECKPOINT")
     state = "SELECT wal_status FROM pg_replication_slots"
     assert b.connection.execute(state).fetchall() == [("lost",)]
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     replicator.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
     for closable in (a, b, replicator):
@@ -249,14 +249,14 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
 
 
 def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other gateway's log began anew; what it wrote before the remembered position was not put into quarantine."""
+    """The peer's WAL restarts, so its writes before the remembered position would not be quarantined."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: subscriptions.streams(b.connection)[0].worker_pid is None)
+    wait_until(lambda: subscriptions.read_subscription_states(b.connection)[0].worker_pid is None)
     replicator._applied = {SUBSCRIPTION: "FF/0"}
     replicator._peer_dsn = a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
@@ -285,7 +285,7 @@ def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
 
 
 def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
-    """Its network cards are late. What it had set when it lost its power would have each commit wait for ever."""
+    """A gateway stands by while its network cards are late. Its old standby name would block every commit."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
@@ -294,14 +294,14 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
     before = slots(a), slots(b)
     replicator = Replicator()
     replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
-    assert commit_mode.configured_standby_name(a.connection) == SUBSCRIPTION, (
+    assert commit_mode.read_configured_standby_name(a.connection) == SUBSCRIPTION, (
         "what another machine has left is not touched"
     )
     for gateway in (a, b):
         replicator.stand_by(StandBy(dsn=gateway.server.dsn, node_id=gateway.node_id))
-    assert commit_mode.configured_standby_name(a.connection) == ""
+    assert commit_mode.read_configured_standby_name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
-    assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]
+    assert [stream.enabled for stream in subscriptions.read_subscription_states(b.connection)] == [False]
     assert (slots(a), slots(b)) == before
     for gateway in (a, b):
         gateway.close()
@@ -309,11 +309,11 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
 
 @pytest.mark.parametrize("request_type", [LeaveCluster, StandBy])
 def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster | StandBy]) -> None:
-    """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
+    """Otherwise the copy would go on replacing the rows of a gateway that has left the cluster."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
     a.promote(1)
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
     with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
         host.execute("INSERT INTO voucher VALUES (3)")
@@ -325,13 +325,13 @@ def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster
         assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == []
-    assert not any(stream.enabled for stream in subscriptions.streams(b.connection))
+    assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))
     for closable in (a, b, replicator):
         closable.close()
 
 
 def test_leaving_archives_the_quarantine(pair: Pair) -> None:
-    """It is nowhere else: the rejoin has replaced these rows, and our schema goes."""
+    """The quarantine holds the only copy of these rows, and the cluster's schema is dropped."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     for number in (1, 2):  # two clusters, one after the other

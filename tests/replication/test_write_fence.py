@@ -16,9 +16,9 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
 from .gateway_database import GatewayDatabase, boot_time_s
-from .tables import SCOPE, client, contents, rows, two_gateways
+from .tables import SCOPE, connect_as_host, read_contents, read_rows, two_gateways
 
-#: Every way to write shared data. Those with a row that is there already find it: the superuser makes it.
+#: Every kind of statement that writes shared data. The superuser inserts the rows that they need.
 SHARED_WRITES = (
     "INSERT INTO t (v) VALUES ('x')",
     "UPDATE t SET v = 'x'",
@@ -64,7 +64,7 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
 
 
 def fill(gateway: GatewayDatabase) -> None:
-    """Give each table a row, past the guard."""
+    """Insert a row into each table, bypassing the write fence."""
     with gateway.server.connect(options="-c session_replication_role=replica") as connection:
         connection.execute("""
             INSERT INTO t (v) VALUES ('old'); INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);
@@ -89,13 +89,13 @@ def test_without_a_lease_only_local_tables_are_writable(
     if lease != "never had one":
         gateway.promote(1)
     if lease == "lapsed":
-        write_fence.grant(gateway.connection, 1, boot_time_s() - 0.02)
+        write_fence.grant_lease(gateway.connection, 1, boot_time_s() - 0.02)
     elif lease == "revoked":
-        write_fence.revoke(gateway.connection)
+        write_fence.revoke_lease(gateway.connection)
     elif lease == "of a server that was restarted":
         gateway.server.stop()
         gateway.server.start()
-    with client(gateway) as connection:
+    with connect_as_host(gateway) as connection:
         for statement in SHARED_WRITES:
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one") as refused:
                 write(connection, statement)
@@ -108,7 +108,7 @@ def test_all_writes_pass_within_the_lease(gateways: tuple[GatewayDatabase, Gatew
     gateway, _ = gateways
     fill(gateway)
     gateway.promote(1)
-    with client(gateway) as connection:
+    with connect_as_host(gateway) as connection:
         for statement in (*OWN_WRITES, *SHARED_WRITES):
             with connection.transaction(force_rollback=True):
                 write(connection, statement)
@@ -117,10 +117,10 @@ def test_all_writes_pass_within_the_lease(gateways: tuple[GatewayDatabase, Gatew
 def test_partitions_are_truncated_with_their_whole_table_only(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
-    """PostgreSQL publishes no other TRUNCATE of them: the other gateway would keep the rows."""
+    """PostgreSQL does not publish the TRUNCATE of a single partition, so the peer would keep the rows."""
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway) as connection:
+    with connect_as_host(gateway) as connection:
         connection.execute("""
             CREATE TABLE early (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
@@ -135,15 +135,15 @@ def test_partitions_are_truncated_with_their_whole_table_only(
         for whole in ("part", "part_low, part", "early_low, t, part", "bulk CASCADE"):
             connection.execute("INSERT INTO bulk VALUES (1), (100); INSERT INTO part VALUES (1), (100)")
             connection.execute(f"TRUNCATE {whole}".encode())
-            assert rows(gateway, "SELECT * FROM part") == []
+            assert read_rows(gateway, "SELECT * FROM part") == []
             connection.execute("DELETE FROM bulk")
 
 
 def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """So jobs remove what is old."""
+    """Cleanup jobs remove old data this way."""
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway) as connection:
+    with connect_as_host(gateway) as connection:
         connection.execute("""
             CREATE TABLE early (id int PRIMARY KEY, v text) PARTITION BY RANGE (id);
             CREATE TABLE early_low PARTITION OF early FOR VALUES FROM (100) TO (150);
@@ -157,7 +157,7 @@ def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[Gatewa
         ):
             connection.execute(f"ALTER TABLE {whole} DETACH PARTITION {partition}".encode())
             connection.execute(f"TRUNCATE {truncated}".encode())
-            assert rows(gateway, f"SELECT * FROM {truncated}") == []
+            assert read_rows(gateway, f"SELECT * FROM {truncated}") == []
 
 
 @pytest.mark.parametrize(
@@ -176,26 +176,26 @@ def test_transaction_begun_within_the_lease_cannot_commit_after_it(
     gateway, _ = gateways
     fill(gateway)
     gateway.promote(1)
-    before = contents(gateway)
-    with client(gateway, autocommit=False) as late:
+    before = read_contents(gateway)
+    with connect_as_host(gateway, autocommit=False) as late:
         late.execute(statement.encode())
         if end == "lapsed":
-            assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() - 0.02)
         else:
-            write_fence.revoke(gateway.connection)
+            write_fence.revoke_lease(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert contents(gateway) == before
+    assert read_contents(gateway) == before
 
 
 def test_local_transaction_commits_after_the_lease(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway, autocommit=False) as late:
+    with connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO local (v) VALUES ('late')")
-        write_fence.revoke(gateway.connection)
+        write_fence.revoke_lease(gateway.connection)
         late.commit()
-    assert rows(gateway, "SELECT v FROM local") == [("late",)]
+    assert read_rows(gateway, "SELECT v FROM local") == [("late",)]
 
 
 @pytest.mark.parametrize(
@@ -208,24 +208,24 @@ def test_local_transaction_commits_after_the_lease(gateways: tuple[GatewayDataba
         "SET LOCAL search_path = pg_temp, public, pg_catalog",
     ],
 )
-def test_a_plain_user_does_not_get_a_late_commit_past_the_guard(
+def test_plain_user_cannot_commit_after_the_lease(
     gateways: tuple[GatewayDatabase, GatewayDatabase], trick: str
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway, autocommit=False) as late:
+    with connect_as_host(gateway, autocommit=False) as late:
         late.execute(trick.encode())
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert rows(gateway, "SELECT v FROM t") == []
+    assert read_rows(gateway, "SELECT v FROM t") == []
 
 
 AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
 
 
-#: Transactions whose checks a client wants at once.
+#: Transactions that make their constraint checks immediate.
 CHECKED_AT_ONCE = (
     ["INSERT INTO t (v) VALUES ('late')", AT_ONCE],
     [AT_ONCE, "INSERT INTO t (v) VALUES ('late')"],
@@ -245,19 +245,19 @@ def test_immediate_constraints_do_not_skip_the_commit_check(
     gateway, _ = gateways
     for statements in CHECKED_AT_ONCE:
         gateway.promote(1)
-        with client(gateway, autocommit=False) as late:
+        with connect_as_host(gateway, autocommit=False) as late:
             for statement in statements:
                 late.execute(statement.encode())
             if end == "lapsed":
-                assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
+                assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() - 0.02)
             elif end == "revoked":
-                write_fence.revoke(gateway.connection)
+                write_fence.revoke_lease(gateway.connection)
             if end == "goes on":
                 late.commit()
             else:
                 with pytest.raises(errors.ReadOnlySqlTransaction):
                     late.commit()
-    assert len(rows(gateway, "SELECT v FROM t")) == (len(CHECKED_AT_ONCE) if end == "goes on" else 0)
+    assert len(read_rows(gateway, "SELECT v FROM t")) == (len(CHECKED_AT_ONCE) if end == "goes on" else 0)
 
 
 @pytest.mark.parametrize(
@@ -271,64 +271,64 @@ def test_immediate_constraints_do_not_skip_the_commit_check(
 def test_uncertain_commit_check_runs_once(gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway) as connection:
+    with connect_as_host(gateway) as connection:
         connection.execute(statement.encode())
-    assert rows(gateway, "SELECT v FROM t ORDER BY 1") == [("x",), ("y",)]
-    write_fence.revoke(gateway.connection)
-    with client(gateway) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
+    assert read_rows(gateway, "SELECT v FROM t ORDER BY 1") == [("x",), ("y",)]
+    write_fence.revoke_lease(gateway.connection)
+    with connect_as_host(gateway) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(statement.encode())
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
-def test_a_commit_after_the_lease_is_refused_however_recently_another_one_was_not(
+def test_commit_after_the_lease_is_refused_even_right_after_an_accepted_one(
     gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway) as early, client(gateway, autocommit=False) as late:
+    with connect_as_host(gateway) as early, connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
         for _ in range(20):
             early.execute("INSERT INTO t (v) VALUES ('early')")
         if end == "lapsed":
-            assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
+            assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() - 0.02)
         else:
-            write_fence.revoke(gateway.connection)
+            write_fence.revoke_lease(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
+    assert read_rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
 def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """A clean restart keeps it, and boot time may begin anew."""
+    """The cached reading survives a clean restart, while boot time may restart from 0."""
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway) as early:
+    with connect_as_host(gateway) as early:
         early.execute("INSERT INTO t (v) VALUES ('early')")
-    assert rows(gateway, "SELECT last_value > 0 FROM hsmx_cluster.lease_seen") == [(True,)]
+    assert read_rows(gateway, "SELECT last_value > 0 FROM hsmx_cluster.lease_seen") == [(True,)]
     gateway.promote(2)
-    assert rows(gateway, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
+    assert read_rows(gateway, "SELECT last_value FROM hsmx_cluster.lease_seen") == [(0,)]
 
 
 def test_a_transaction_may_be_made_read_only_after_it_wrote(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway, autocommit=False) as connection:
+    with connect_as_host(gateway, autocommit=False) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
         connection.execute("SET TRANSACTION READ ONLY")
         connection.commit()
-    assert rows(gateway, "SELECT v FROM t") == [("x",)]
+    assert read_rows(gateway, "SELECT v FROM t") == [("x",)]
 
 
 def test_continuous_commits_stop_when_the_lease_ends(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     until_s = boot_time_s() + 1
-    write_fence.grant(gateway.connection, 1, until_s)
+    write_fence.grant_lease(gateway.connection, 1, until_s)
     began_s = []
-    with client(gateway) as connection, suppress(errors.ReadOnlySqlTransaction):
+    with connect_as_host(gateway) as connection, suppress(errors.ReadOnlySqlTransaction):
         while not began_s or began_s[-1] < until_s + 60:
             began_s.append(boot_time_s())
             connection.execute("INSERT INTO t (v) VALUES ('x')")
-    assert len(rows(gateway, "SELECT v FROM t")) == len(began_s) - 1
+    assert len(read_rows(gateway, "SELECT v FROM t")) == len(began_s) - 1
     assert began_s[-2] <= until_s
 
 
@@ -338,10 +338,10 @@ def test_wall_clock_step_does_not_extend_the_lease(
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    with client(gateway, autocommit=False) as late:
+    with connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(gateway.connection, 1, boot_time_s() - 0.02)
-        # As if a commit within this lease had been at a time that the clock, stepped since, tells otherwise.
+        assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() - 0.02)
+        # Simulate a commit within this lease, followed by a step of the wall clock.
         gateway.connection.execute(
             "SELECT setval('hsmx_cluster.lease_seen', (date_part('epoch', clock_timestamp()) * 1000000)::int8 + 5000 "
             "- %s * 1000000::int8)",
@@ -357,33 +357,33 @@ def test_lease_changes_apply_regardless_of_the_transactions_snapshot(
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1, lease_s=0.3)
-    with client(gateway, autocommit=False) as early:
+    with connect_as_host(gateway, autocommit=False) as early:
         early.isolation_level = level
         early.execute("SELECT * FROM t")
-        assert write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
+        assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() + 1000)
         time.sleep(0.3)
         early.execute("INSERT INTO t (v) VALUES ('within')")
         early.commit()
         early.execute("SELECT * FROM t")
-        write_fence.revoke(gateway.connection)
+        write_fence.revoke_lease(gateway.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             early.execute("INSERT INTO t (v) VALUES ('late')")
-    assert rows(gateway, "SELECT v FROM t") == [("within",)]
+    assert read_rows(gateway, "SELECT v FROM t") == [("within",)]
 
 
-def test_a_lease_of_a_server_that_was_restarted_is_not_renewed(
+def test_lease_is_not_renewed_after_a_server_restart(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     gateway, _ = gateways
     gateway.promote(1)
-    assert write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
+    assert write_fence.renew_lease(gateway.connection, 1, boot_time_s() + 1000)
     gateway.close()
     gateway.server.stop()
     gateway.server.start()
     gateway.connect()
-    assert not write_fence.renew(gateway.connection, 1, boot_time_s() + 1000)
+    assert not write_fence.renew_lease(gateway.connection, 1, boot_time_s() + 1000)
     gateway.promote(1)
-    assert rows(gateway, "SELECT hsmx_cluster.writable()") == [(True,)]
+    assert read_rows(gateway, "SELECT hsmx_cluster.writable()") == [(True,)]
 
 
 @pytest.mark.parametrize(
@@ -404,14 +404,14 @@ def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_aft
     gateway.server.start()
     gateway.connect()
     gateway.promote(1)
-    with client(gateway, autocommit=False) as late:
+    with connect_as_host(gateway, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
         with pytest.raises(errors.FeatureNotSupported):
             late.execute(statement.encode())
-    assert rows(gateway, "SELECT gid FROM pg_prepared_xacts") == []
+    assert read_rows(gateway, "SELECT gid FROM pg_prepared_xacts") == []
 
 
-def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_rolled_back(
+def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a = gateways[0]
@@ -425,10 +425,10 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
         late.execute("SAVEPOINT before; INSERT INTO t (v) VALUES ('gone'); ROLLBACK TO before")
         assert late.execute(left).fetchone() == (0,)
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        write_fence.revoke(a.connection)
+        write_fence.revoke_lease(a.connection)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
-    assert rows(a, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
+    assert read_rows(a, "SELECT v FROM t WHERE v IN ('one', 'two', 'gone', 'late')") == []
 
 
 @pytest.mark.parametrize(
@@ -447,7 +447,7 @@ def test_a_transaction_leaves_one_row_for_its_check_also_after_a_savepoint_was_r
 def test_plain_user_cannot_change_lease_or_fence(
     gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
 ) -> None:
-    with client(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
+    with connect_as_host(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
         connection.execute(statement.encode())
 
 
@@ -455,7 +455,7 @@ def test_plain_user_cannot_change_lease_or_fence(
 def test_user_defined_fence_trigger_grants_no_privileges(
     gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
 ) -> None:
-    """The guard's condition is an argument of its trigger, and who has a table chooses it."""
+    """The fence's condition is a trigger argument, which any table owner can choose."""
     a = gateways[0]
     a.promote(1)
     with a.server.connect() as connection:
@@ -474,7 +474,7 @@ def test_user_defined_fence_trigger_grants_no_privileges(
 def test_user_cannot_forge_a_row_for_the_commit_check(
     gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
 ) -> None:
-    """What it compares would be cast to a number by a function of that role, with our rights."""
+    """A forged value would be cast to a number by that role's function, with the cluster's rights."""
     a = gateways[0]
     a.promote(1)
     with a.server.connect() as connection:
@@ -495,7 +495,7 @@ def test_user_cannot_forge_a_row_for_the_commit_check(
 
 
 def test_intact_fence_trigger_is_not_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    """Each set-up made all anew, and waited for the longest reader of a shared table."""
+    """Recreating the trigger would wait for the longest reader of a shared table."""
     a = gateways[0]
     a.connection.execute("SET lock_timeout = '50ms'")
     with a.server.connect(autocommit=False) as reader:
@@ -505,7 +505,7 @@ def test_intact_fence_trigger_is_not_recreated(gateways: tuple[GatewayDatabase, 
 
 def test_altered_fence_trigger_is_recreated(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a = gateways[0]
-    armed = rows(a, TRIGGERS)
+    armed = read_rows(a, TRIGGERS)
     assert len(armed) > 5
     a.connection.execute("""
         ALTER TABLE t DISABLE TRIGGER hsmx_cluster_guard; DROP TRIGGER hsmx_cluster_guard ON part_low;
@@ -520,8 +520,8 @@ def test_altered_fence_trigger_is_recreated(gateways: tuple[GatewayDatabase, Gat
             FOR EACH STATEMENT EXECUTE FUNCTION guard();
         CREATE OR REPLACE TRIGGER hsmx_cluster_guard BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON mirror
             FOR EACH STATEMENT WHEN (false) EXECUTE FUNCTION hsmx_cluster.guard()""")
-    assert rows(a, TRIGGERS) != armed
+    assert read_rows(a, TRIGGERS) != armed
     write_fence.arm(a.connection, SCOPE)
-    assert rows(a, TRIGGERS) == armed
+    assert read_rows(a, TRIGGERS) == armed
     write_fence.disarm(a.connection)
-    assert rows(a, TRIGGERS) == []
+    assert read_rows(a, TRIGGERS) == []

@@ -18,25 +18,25 @@ from ...errors import ClusterError, Finding, blocking_first
 from ..api import AuditObservation
 from ..config import PeerDatabase, ReplicatorConfig
 from ..failover import write_fence
-from ..failover.continuity import Continuity
-from ..postgres.connections import Connection, failures, fetch_one
+from ..failover.continuity import DatabaseContinuity
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import PEER_ROLE
 from ..prepare import access, drift, requirements, table_checks
 from ..prepare.host_login import HostLogin
-from ..prepare.prepare import Change, make_roles
-from ..scope.scope import MIRROR_TRIGGER, Scope, mirror_trigger_sql
+from ..prepare.prepare import Change, create_roles
+from ..scope.scope import MIRROR_TRIGGER, Scope, build_mirror_trigger_sql
 from ..storage import event_triggers, long_values
 
 log = logging.getLogger(__name__)
-#: Interval of the audit, s; and while it finds a problem. A reload of the configuration starts it at once.
+#: Audit intervals, s: normally, and while a problem exists. A configuration reload starts an audit immediately.
 AUDIT_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 3.0
 #: Interval of the test logins, s.
 LOGIN_INTERVAL_S: Final = 25.0
-#: Delay of the alarm that a login fails, s. The other gateway's audit may mend it meanwhile.
+#: Delay of the alarm that a login fails, s. The peer's audit may repair the login meanwhile.
 LOGIN_ALARM_AFTER_S: Final = 20.0
 _FAILED: Final = Sentence("PostgreSQL's settings cannot be checked")
-# Each of these changes when somebody touches what it covers, which spares the full comparison.
+# Cheap change indicators. The full comparison only runs when one of them has changed.
 _TRIGGERS_VERSION: Final = """SELECT md5(concat(
     (SELECT array_agg(t.xmin::text || t.oid ORDER BY t.oid) FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid
      WHERE pronamespace = 'hsmx_cluster'::regnamespace),
@@ -48,7 +48,7 @@ _PEER_STREAMS: Final = "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE use
 
 
 @dataclass(frozen=True)
-class _Result:
+class _AuditResult:
     """The findings of an audit, and its boot time, s."""
 
     findings: tuple[Finding, ...] = ()
@@ -64,11 +64,11 @@ class ServerAudit:
 
     :param open_own: opens a session with the given name.
     :param open_peer: logs in to the peer's database as a subscription does.
-    :param continuity: takes its census with each audit.
+    :param continuity: records with each audit which tables have rows.
     """
 
     def __init__(
-        self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection], continuity: Continuity
+        self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection], continuity: DatabaseContinuity
     ) -> None:
         self._continuity = continuity
         self._open_own = open_own
@@ -79,7 +79,7 @@ class ServerAudit:
         self._declared = Scope(())
         self._connection: Connection | None = None
         self._host_login = HostLogin("")
-        self._result = _Result()
+        self._result = _AuditResult()
         self._reloaded_at = ""
         self._triggers_version = ""
         self._peer_login_version = ""
@@ -89,14 +89,14 @@ class ServerAudit:
         self._trouble = Trouble(log, "PostgreSQL's settings are checked again")
 
     def suspend(self) -> None:
-        """Wait for a running audit, and start no other."""
+        """Wait for a running audit to end, and start no new audits."""
         with self._lock:
             self._setup = None
             if self._connection is not None:
                 self._connection.close()
 
     def resume(self, connection: Connection, setup: ReplicatorConfig, declared: Scope) -> None:
-        """Audit a server that has just been set up."""
+        """Resume the audits after the server has been set up."""
         self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
         self._declared = declared
         self._host_login = HostLogin(setup.host_url)
@@ -104,10 +104,10 @@ class ServerAudit:
         self._wake.set()
 
     def wake(self) -> None:
-        """Audit at once."""
+        """Start the next audit immediately."""
         self._wake.set()
 
-    def notice_reload(self, reloaded_at: str) -> None:
+    def audit_if_reloaded(self, reloaded_at: str) -> None:
         """Audit at once if the server has loaded its configuration again."""
         if reloaded_at != self._reloaded_at:
             self._reloaded_at = reloaded_at
@@ -139,23 +139,23 @@ class ServerAudit:
     def audit(self) -> None:
         """Audit the server once.
 
-        :raises DatabaseFailure: it does not answer.
+        :raises DatabaseFailure: the server does not answer.
         """
-        with self._lock, failures(_FAILED):
+        with self._lock, translate_errors(_FAILED):
             if self._setup is None:
                 return
             if self._connection is None or self._connection.closed:
                 self._connection = self._open_own("hsmx_cluster audit")
-            self._continuity.take_census(self._connection, self._setup)
+            self._continuity.record_nonempty_tables(self._connection, self._setup)
             findings = blocking_first(self._collect_findings(self._connection, self._setup))
-            self._result = _Result(tuple(findings), boot_time_s())
+            self._result = _AuditResult(tuple(findings), boot_time_s())
 
     def _collect_findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
-        if obstacles := [*drift.check_config_files(connection), *drift.alter_system_refused(connection)]:
+        if obstacles := [*drift.check_config_files(connection), *drift.check_alter_system(connection)]:
             yield from obstacles
         else:
             yield from _repair(connection, lambda: drift.restore_settings(connection, setup.listen))
-            # Replication works for now with the settings that are left, or another alarm says that it does not.
+            # Replication still works with the remaining settings, or else another alarm reports the failure.
             yield from (replace(finding, blocking=False) for finding in requirements.check_settings(connection))
         yield from _repair(connection, lambda: _restore_roles(connection))
         yield from _repair(connection, lambda: self._restore_triggers(connection, setup.scope))
@@ -179,11 +179,11 @@ class ServerAudit:
         if write_fence.restore_commit_check(connection):
             restored.append("the check at commit")
         try:
-            # After a migration the periodic checks publish the tables again, and guard them too.
-            migrated = table_checks.present_scope(connection, self._declared) != scope
-            tables = [] if migrated else write_fence.unprotected_tables(connection, scope)
+            # After a migration the periodic checks recreate both the publications and the write fence.
+            migrated = table_checks.restrict_to_existing(connection, self._declared) != scope
+            tables = [] if migrated else write_fence.list_unfenced_tables(connection, scope)
             detoasting = [] if migrated else _detoast_changes(connection, scope)
-        except LockNotAvailable:  # a migration is running; the next audit looks again
+        except LockNotAvailable:  # a migration is running; the next audit retries
             return restored
         if tables:
             write_fence.arm(connection, scope)
@@ -194,7 +194,7 @@ class ServerAudit:
             restored.append("the triggers for long values")
         mirrored = sum(bool(table.mirrored) for table in scope.shared())
         if not migrated and fetch_one(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
-            for statement in mirror_trigger_sql(scope):
+            for statement in build_mirror_trigger_sql(scope):
                 connection.execute(statement.encode())
             restored.append("the triggers of mirrored columns")
         self._triggers_version = version
@@ -202,7 +202,7 @@ class ServerAudit:
 
     def _restore_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
         restored = []
-        if access.restore_access(connection, access.parse_addresses([*peer.addresses, *peer.former])):
+        if access.restore_hba_block(connection, access.parse_addresses([*peer.addresses, *peer.former])):
             restored.append("the block in pg_hba.conf")
         if peer.certificate:
             access.pin_certificate(connection, peer.certificate)
@@ -210,13 +210,13 @@ class ServerAudit:
             unlimited = sql.SQL("ALTER ROLE {} CONNECTION LIMIT -1 VALID UNTIL 'infinity'")
             connection.execute(unlimited.format(sql.Identifier(PEER_ROLE)))
             access.set_password(connection, PEER_ROLE, peer.own_password)
-            access.grant_shared(connection)
+            access.grant_peer_privileges(connection)
             self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
             restored.append(f"the login of {PEER_ROLE}")
         return restored
 
     def check_logins(self) -> None:
-        """Try the logins that no open session proves, if that is due."""
+        """Test the database logins that are not currently in use, if the test is due."""
         now = boot_time_s()
         if self._setup is None or now < self._login_due_at:
             return
@@ -232,13 +232,13 @@ class ServerAudit:
 
     def _try_logins(self) -> Finding | None:
         try:
-            with failures(_FAILED), self._open_own("hsmx_cluster audit") as connection:
+            with translate_errors(_FAILED), self._open_own("hsmx_cluster audit") as connection:
                 followed = fetch_one(connection, _PEER_STREAMS, PEER_ROLE)
         except ClusterError as error:
             text = Sentence("The agent cannot open a new session. %(why)s", why=error.message)
             return Finding("database_login", text, error.remedy)
         try:
-            if followed:  # else this gateway is passive and logged in, or the peer is away
+            if followed:  # otherwise this gateway is passive and already logged in, or the peer is unreachable
                 self._open_peer().close()
         except ClusterError as error:
             return Finding(
@@ -253,20 +253,20 @@ class ServerAudit:
 
 
 def _detoast_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
-    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
-    return list(long_values.trigger_statements(connection, tables))
+    tables = [table for table in table_checks.describe_scope_tables(connection, scope) if table.logged]
+    return list(long_values.build_trigger_statements(connection, tables))
 
 
 def _restore_roles(connection: Connection) -> list[str]:
     changes: list[Change] = []
-    make_roles(connection, changes)
+    create_roles(connection, changes)
     return [change.what for change in changes]
 
 
 def _repair(connection: Connection, restore: Callable[[], list[str]]) -> Iterator[Finding]:
-    """Log what ``restore`` has put back, or yield why it could not."""
+    """Call ``restore`` and log what it has restored. Yield a finding if it fails."""
     try:
-        with failures(Sentence("A change to PostgreSQL cannot be undone")):
+        with translate_errors(Sentence("A change to PostgreSQL cannot be undone")):
             restored = restore()
     except ClusterError as error:
         if connection.closed:

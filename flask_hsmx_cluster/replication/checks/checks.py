@@ -17,12 +17,26 @@ from ...core.logs import Trouble
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
 from ..failover import subscriptions
-from ..failover.write_fence import unprotected_tables
+from ..failover.write_fence import list_unfenced_tables
 from ..postgres import disk_space, owner_rights
-from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, published_tables, shared_tables
-from ..postgres.connections import Connection, connect, failures, fetch_one, last_apply_error, remedy_for
+from ..postgres.catalog import (
+    Name,
+    SchemaMismatch,
+    SharedTable,
+    describe_local_counterparts,
+    read_published_tables,
+    read_shared_tables,
+)
+from ..postgres.connections import (
+    Connection,
+    connect,
+    fetch_one,
+    find_apply_remedy,
+    find_last_apply_error,
+    translate_errors,
+)
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..postgres.row_sql import Rows
+from ..postgres.row_sql import SharedRowsSql
 from ..prepare import access, table_checks
 from ..prepare.table_checks import check_tables
 from ..scope.scope import Scope
@@ -79,42 +93,45 @@ def check_database(connection: Connection, gateway: CheckedGateway, peer: Connec
     :param peer: the active gateway's, if this one is passive and it can be reached.
     """
     result = CheckReport()
-    with failures(Sentence("The shared tables cannot be inspected")):
+    with translate_errors(Sentence("The shared tables cannot be inspected")):
         if peer is not None:
             migration_state.exchange_steps(connection, peer)
-        result.findings += migration_state.skipped_step_findings(connection, gateway.name)
+        result.findings += migration_state.check_skipped_steps(connection, gateway.name)
         declared = gateway.declared
-        now = table_checks.present_scope(connection, gateway.declared)
+        now = table_checks.restrict_to_existing(connection, gateway.declared)
         result.findings += check_tables(connection, declared.shared_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _check_missing_columns(table_checks.resolve_schemas(connection, declared), now)
         result.findings += _check_pending_copies(connection)
         result.findings += _check_retained_wal(connection, gateway)
-        result.findings += disk_space.check(fetch_one(connection, "SHOW data_directory"))
-        missing = unprotected_tables(connection, now)
-        result.renew = bool(missing or now != gateway.scope or subscriptions.pending_statements(connection, now))
+        result.findings += disk_space.check_free_space(fetch_one(connection, "SHOW data_directory"))
+        missing = list_unfenced_tables(connection, now)
+        result.renew = bool(missing or now != gateway.scope or subscriptions.list_pending_statements(connection, now))
         if missing:
             result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
-    if peer is not None and not migration_state.is_pending(connection, peer):  # else not_following has the remedy
-        schema_findings = compare(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
+    # Otherwise the not_following alarm gives the remedy.
+    if peer is not None and not migration_state.is_pending(connection, peer):
+        schema_findings = compare_schemas(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
         result.findings += schema_findings
         if not any(finding.blocking for finding in schema_findings):
-            result.done += resync_recreated(connection, peer) or subscribe_new_tables(connection, peer, gateway.scope)
-    result.findings = blocking_first(result.findings)  # the first of a kind becomes its alarm
+            result.done += resync_recreated_tables(connection, peer) or subscribe_new_tables(
+                connection, peer, gateway.scope
+            )
+    result.findings = blocking_first(result.findings)  # the first finding of each kind becomes the alarm
     return result
 
 
 # The schema --------------------------------------------------------------------------------------------------------
 
 
-def compare(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
+def compare_schemas(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
     """On the passive gateway: return how its shared tables differ from the active gateway's.
 
     :param peer: to the active gateway's database.
     """
-    with failures(Sentence("The tables of the two gateways cannot be compared")):
-        sent = published_tables(peer, PUBLICATIONS, scope)
-        declared = {(table.schema, table.table): table for table in table_checks.table_specs(scope)}
+    with translate_errors(Sentence("The tables of the two gateways cannot be compared")):
+        sent = read_published_tables(peer, PUBLICATIONS, scope)
+        declared = {(table.schema, table.table): table for table in table_checks.build_table_specs(scope)}
         local_tables = [declared.get((table.schema, table.table), replace(table, columns=None)) for table in sent]
         return compare_layouts(
             table_checks.read_layouts(peer, sent), table_checks.read_layouts(connection, local_tables), peer_name, name
@@ -129,22 +146,22 @@ def require_compatible_schema(
     :raises SchemaMismatch: it cannot; with the reason and the remedy.
     """
     migration_state.require_same_revision(connection, peer, name, peer_name)
-    blocking = [finding for finding in compare(connection, peer, scope, name, peer_name) if finding.blocking]
+    blocking = [finding for finding in compare_schemas(connection, peer, scope, name, peer_name) if finding.blocking]
     if blocking:
         more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
         raise SchemaMismatch(joined([blocking[0].text, more]), blocking[0].remedy)
 
 
-def resync_recreated(connection: Connection, peer: Connection) -> list[str]:
-    """Have a rejoin fetch the tables that the active gateway has recreated under the same name.
+def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
+    """Mark the tables that the active gateway has recreated under the same name, so that a resync copies them.
 
     :func:`subscribe_new_tables` must not run meanwhile, or both would copy the rows of a new table.
 
     :return: what was done, in words.
     """
-    if not all(stream.enabled for stream in subscriptions.streams(connection)):
-        return []  # a rejoin is under way, or to come
-    names = subscriptions.mark_recreated(connection, shared_tables(peer, PUBLICATIONS).values())
+    if not all(stream.enabled for stream in subscriptions.read_subscription_states(connection)):
+        return []  # a rejoin is running or pending
+    names = subscriptions.mark_recreated_tables(connection, read_shared_tables(peer, PUBLICATIONS).values())
     return (
         [Sentence("Recreated on the active gateway and copied again: %(tables)s", tables=", ".join(names))]
         if names
@@ -160,24 +177,26 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
     :return: what was done, in words.
     """
     done: list[str] = []
-    for stream in subscriptions.streams(connection):
-        subscribed = subscriptions.subscribed_tables(connection, stream.name)
-        sent = shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
+    for stream in subscriptions.read_subscription_states(connection):
+        subscribed = subscriptions.read_subscribed_tables(connection, stream.name)
+        sent = read_shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
         new = [table for name, table in sent.items() if name not in subscribed]
         if not stream.enabled or not new or not all(_is_shared(scope, table) for table in new):
             continue
-        if not any(still.name == stream.name and still.enabled for still in subscriptions.streams(connection)):
+        if not any(
+            still.name == stream.name and still.enabled for still in subscriptions.read_subscription_states(connection)
+        ):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
-        with failures(Sentence("Replication of newly shared tables cannot be started")):
-            for table in describe_counterparts(connection, new).values():
+        with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
+            for table in describe_local_counterparts(connection, new).values():
                 _clear_table(connection, table)
-            access.grant_apply(connection)
+            access.grant_apply_privileges(connection)
             connection.execute(
                 sql.SQL("ALTER SUBSCRIPTION {} REFRESH PUBLICATION WITH (copy_data = true)").format(
                     sql.Identifier(stream.name)
                 )
             )
-            subscriptions.record_followed(connection, new)
+            subscriptions.record_synced_tables(connection, new)
         done.append(
             Sentence("Newly shared and being copied: %(tables)s", tables=", ".join(table.name for table in new))
         )
@@ -186,13 +205,13 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
 
 def _is_shared(scope: Scope, wanted: SharedTable) -> bool:
     if wanted.schema == SCHEMA:
-        return True  # a newer version of ours publishes one more
+        return True  # a newer version of this extension publishes an additional table
     table_scope = scope.find(wanted.schema, wanted.name)
     return table_scope is not None and table_scope.kind != "local"
 
 
 def _clear_table(connection: Connection, table: SharedTable) -> None:
-    rows = Rows(table)
+    rows = SharedRowsSql(table)
     with owner_rights.transaction(connection) as owners:
         connection.execute("SET LOCAL session_replication_role = replica")
         owner = owners.of(table.oid)
@@ -206,12 +225,12 @@ def _clear_table(connection: Connection, table: SharedTable) -> None:
 
 def _check_pending_copies(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
-        for name, copied in subscriptions.subscribed_tables(connection, subscription).items():
+        for name, copied in subscriptions.read_subscribed_tables(connection, subscription).items():
             if not copied:
-                yield pending_copy_finding(name)
+                yield build_pending_copy_finding(name)
 
 
-def pending_copy_finding(name: Name) -> Finding:
+def build_pending_copy_finding(name: Name) -> Finding:
     return Finding(
         "table_copying",
         Sentence(
@@ -244,14 +263,17 @@ def _check_missing_columns(declared: Scope, present: Scope) -> Iterator[Finding]
 
 def _check_retained_wal(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
     """Check whether the WAL retained for the peer is near its limit."""
-    names = [subscriptions.slot_of(name, gateway.peer_id) for name in subscriptions.subscriptions(gateway.scope)]
+    names = [
+        subscriptions.get_slot_name(name, gateway.peer_id)
+        for name in subscriptions.list_subscription_names(gateway.scope)
+    ]
     for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
-        if finding := wal_finding(status, left, max_bytes, gateway.peer_name):
+        if finding := build_wal_finding(status, left, max_bytes, gateway.peer_name):
             yield finding
             return
 
 
-def wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
+def build_wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
     """Return the finding about the WAL retained for the peer, if any.
 
     :param left: how much more may be written, bytes; None without a bound.
@@ -290,19 +312,19 @@ def wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -
 # Why a worker ended --------------------------------------------------------------------------------------------------
 
 
-def last_failure(connection: Connection) -> str:
+def read_last_worker_error(connection: Connection) -> str:
     """Return what PostgreSQL logged when a replication worker failed last; "" if that cannot be read.
 
     No catalog has this information. Without a log collector, the server's standard error is read if it is a file.
     """
     file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
     size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
-    if not size:  # a pipe, a socket, the journal
+    if not size:  # the log goes to a pipe, a socket or the journal
         return ""
     data = fetch_one(
         connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - MAX_LOG_BYTES), MAX_LOG_BYTES
     )
-    return last_apply_error(bytes(data).decode(errors="replace"))
+    return find_last_apply_error(bytes(data).decode(errors="replace"))
 
 
 class CheckTask(BackgroundTask[CheckResult]):
@@ -310,7 +332,7 @@ class CheckTask(BackgroundTask[CheckResult]):
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:
         super().__init__("checks", CheckResult(number=0, findings=[], done=[], renew=False, error=""))
-        self._result = self._idle  # of the run that is under way
+        self._result = self._idle  # the number of the current run
         self._open = open_connection
         self._number = 0
         self._peer_unreachable = Trouble(log, "The other gateway's tables are compared again")
@@ -328,7 +350,7 @@ class CheckTask(BackgroundTask[CheckResult]):
 
     def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
         with (
-            failures(Sentence("The shared tables cannot be inspected")),
+            translate_errors(Sentence("The shared tables cannot be inspected")),
             self._connect_to_peer(peer_here) or nullcontext() as peer,
             self._open() as connection,
         ):
@@ -337,8 +359,8 @@ class CheckTask(BackgroundTask[CheckResult]):
             self._result = CheckResult(
                 number=self._number, findings=findings, done=list(report.done), renew=report.renew, error=""
             )
-            failure = last_failure(connection) if peer_here else ""
-            self._result |= {"failure": failure, "failure_remedy": remedy_for(failure)}
+            failure = read_last_worker_error(connection) if peer_here else ""
+            self._result |= {"failure": failure, "failure_remedy": find_apply_remedy(failure)}
 
     def _finish(self, **outcome: object) -> None:
         error = outcome.get("error")

@@ -26,31 +26,31 @@ from ...core.values import Count, Text, max_length, printable
 from ...errors import cause_of
 from ..api import Comparison, TableComparison
 from ..scope.scope import MAX_TABLES
-from .verdict import table_verdict
+from .verdict import judge_table
 
 log = logging.getLogger(__name__)
 FILE_NAME = "comparison.json"
 COMPARE_INTERVAL_S = 24 * 3600.0
 #: Interval after a comparison that failed, s.
 RETRY_INTERVAL_S = 3600.0
-#: A comparison that is due waits until replication has run this long, s. A start or a failover is load enough.
+#: A due comparison waits until replication has run this long, s, to avoid extra load after a start or a failover.
 START_DELAY_S = 300.0
-#: The same for checking whether a resync has mended a known difference, s.
+#: Delay of the comparison that checks whether a resync has repaired a known difference, s.
 RECHECK_DELAY_S = 10.0
-#: This many scheduled comparisons in a row fail before that is an alarm.
+#: Number of consecutive failed scheduled comparisons that raises an alarm.
 MAX_FAILURES = 3
-#: A difference does not go away with time, s.
+#: Maximum age of the failed proof, s. A known difference does not expire.
 DIFFERENCE_MAX_AGE_S = float(values.MAX_INTEGER)
-#: Tables that an alarm names.
+#: Maximum number of tables named in an alarm.
 MAX_TABLES_NAMED = 5
 
 
 @dataclass(frozen=True)
 class Findings:
-    """What is known from all comparisons of one pair of gateways.
+    """The combined results of all data comparisons of one pair of gateways.
 
     :param pair: the ids of both.
-    :param tables: those that were seen to differ, and not to be equal since.
+    :param tables: the tables that differed when they were last compared.
     :param seen_at: wall time, ISO, at which a difference was last seen.
     :param failures: scheduled comparisons in a row that could not read every table.
     """
@@ -62,13 +62,13 @@ class Findings:
     failures: Count = 0
 
     def updated(self, state: Comparison) -> Findings:
-        """Return the findings after a comparison that has ended. What it could not tell stays as it was."""
+        """Return the findings after a finished comparison. Tables without a verdict keep their former state."""
         repair = state["repaired"]
         known = set(self.tables) - set(map(printable_only, repair["tables"] if repair else ()))
         seen_at = self.seen_at
         if state["result"] is not None:
             tables = {printable_only(table["table"]): table for table in state["result"]["tables"]}
-            differing = {name for name, table in tables.items() if table_verdict(table) == "different"}
+            differing = {name for name, table in tables.items() if judge_table(table) == "different"}
             known = differing | {name for name in known & tables.keys() if _may_hide_difference(tables[name])}
             seen_at = state["ended_at"] if differing else seen_at
         failures = self.failures + (state["mode"] == "scheduled") if _has_failed(state) else 0
@@ -76,15 +76,15 @@ class Findings:
 
 
 @dataclass(frozen=True)
-class _Saved:
-    """The file's content. ``due`` is this gateway's next comparison."""
+class _SavedState:
+    """The content of the state file. ``due`` is the time of this gateway's next comparison."""
 
     findings: Findings
     due: Moment
 
 
 class DifferenceMonitor:
-    """Keeps the findings, and says when to compare. Thread-safe; readers never wait."""
+    """Stores the results of data comparisons, and schedules the next one. Thread-safe; readers never wait."""
 
     def __init__(self, cluster: Cluster, state_dir: str) -> None:
         self._cluster = cluster
@@ -92,7 +92,7 @@ class DifferenceMonitor:
         self._lock = threading.Lock()
         self._findings = Findings()
         self._due_s = boot_time_s()
-        self._ended_s = 0.0  # of the last comparison that the findings include
+        self._ended_s = 0.0  # identifies the last comparison that the findings include
         self._started_s = 0.0
         self._following_since: float | None = None
         self._unsaved = False
@@ -105,7 +105,7 @@ class DifferenceMonitor:
         return self._findings if self._findings.pair == pair else Findings(pair)
 
     def observe(self, state: Comparison) -> None:
-        """Take in this gateway's last comparison, if it is new."""
+        """Add the result of this gateway's last comparison to the findings, if it is new."""
         with self._lock:
             ended_s = state.get("ended_s") or 0.0
             if ended_s > self._ended_s:
@@ -114,14 +114,14 @@ class DifferenceMonitor:
                 self._save(self.findings.updated(state))
 
     def merge(self, theirs: Findings) -> None:
-        """Adopt the other gateway's findings if they are newer. Of two that are as new, the worse counts."""
+        """Adopt the peer's findings if they are newer. If both are equally new, the worse findings win."""
         with self._lock:
             ours = self.findings
-            if theirs.pair == ours.pair and _rank(theirs) > _rank(ours):
+            if theirs.pair == ours.pair and _rank_findings(theirs) > _rank_findings(ours):
                 self._save(theirs)
 
     def maintain(self) -> None:
-        """Forget a former pair, whose gateways may join again, and repeat a write that failed."""
+        """Discard the findings of a former pair, whose gateways may join again, and retry a failed save."""
         with self._lock:
             if self._findings.pair not in ("", self._pair_id()) and not self._cluster.foreign:
                 self._save(Findings())
@@ -142,8 +142,8 @@ class DifferenceMonitor:
         overdue = now >= self._due_s and now - self._following_since >= START_DELAY_S
         return overdue or (unchecked and now - self._following_since >= RECHECK_DELAY_S)
 
-    def note_start(self, now: float) -> None:
-        """Record that a scheduled comparison starts. If it is lost with its worker, another follows."""
+    def record_start(self, now: float) -> None:
+        """Record that a scheduled comparison starts. If the replicator dies during it, it is retried later."""
         self._started_s = now
         self._due_s = now + RETRY_INTERVAL_S
 
@@ -153,7 +153,7 @@ class DifferenceMonitor:
             yield Alarm(
                 "data_differs",
                 "critical",
-                _describe(findings),
+                _describe_findings(findings),
                 Sentence(
                     "Press “Repair” on the page “Compare the data”, or run `flask cluster verify --repair`. The active "
                     "gateway's rows stay, and the other rows go to quarantine."
@@ -173,7 +173,12 @@ class DifferenceMonitor:
         if findings.tables and self._cluster.role() == "passive":
             observed_at = boot_time_of(findings.seen_at, boot_time_s())
             yield Proof(
-                "data_equal", Sentence("Shared rows"), False, _describe(findings), observed_at, DIFFERENCE_MAX_AGE_S
+                "data_equal",
+                Sentence("Shared rows"),
+                False,
+                _describe_findings(findings),
+                observed_at,
+                DIFFERENCE_MAX_AGE_S,
             )
 
     def _pair_id(self) -> str:
@@ -182,7 +187,7 @@ class DifferenceMonitor:
 
     def _load(self) -> None:
         try:
-            saved = values.read(_Saved, json.loads(self._path.read_bytes()))
+            saved = values.read(_SavedState, json.loads(self._path.read_bytes()))
             self._findings = saved.findings
             left_s = saved.due.left_s()
         except FileNotFoundError:
@@ -195,7 +200,7 @@ class DifferenceMonitor:
 
     def _save(self, findings: Findings) -> None:
         self._findings = findings
-        saved = _Saved(findings, Moment.after(self._due_s - boot_time_s()))
+        saved = _SavedState(findings, Moment.after(self._due_s - boot_time_s()))
         try:
             file_io.write(self._path, json.dumps(values.write(saved)))
         except OSError as error:
@@ -211,15 +216,15 @@ def _has_failed(state: Comparison) -> bool:
 
 
 def _may_hide_difference(table: TableComparison) -> bool:
-    """A row that keeps changing on both gateways is being replicated. A bucket that does may hold another row."""
+    """Return whether unsettled rows may hide a difference. A changing row cannot, but a bucket of several rows can."""
     return bool(table["problem"] or (table["unsettled"] and not table["key_columns"]))
 
 
-def _rank(findings: Findings) -> tuple[int, int, tuple[str, ...], int]:
+def _rank_findings(findings: Findings) -> tuple[int, int, tuple[str, ...], int]:
     return findings.revision, len(findings.tables), findings.tables, findings.failures
 
 
-def _describe(findings: Findings) -> str:
+def _describe_findings(findings: Findings) -> str:
     more = ", …" if len(findings.tables) > MAX_TABLES_NAMED else ""
     return Sentence(
         "The two gateways have different rows in these tables: %(tables)s.",

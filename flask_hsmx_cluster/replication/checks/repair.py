@@ -19,9 +19,9 @@ from ...errors import RequestRefused
 from ..failover import subscriptions
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable
-from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
 from ..postgres.row_sql import Key
-from ..resync.row_resync import Replacement
+from ..resync.row_resync import RowReplacement
 from ..resync.verify import Replicas, TableComparison, VerifyResult, plan_comparisons
 from ..storage.quarantine_store import Source
 
@@ -34,14 +34,14 @@ _MARK_DIRTY: Final = "INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, ta
 
 
 @dataclass(frozen=True)
-class Repair:
+class RepairResult:
     """The tables that were repaired, and the number of changes that went into quarantine."""
 
     tables: tuple[str, ...]
     quarantined: int
 
 
-def quarantine_differences(replicas: Replicas, result: VerifyResult) -> Repair:
+def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairResult:
     """Quarantine the passive gateway's side of each difference, and request the resync that replaces it.
 
     :param result: a comparison that has just ended.
@@ -49,10 +49,10 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> Repair:
     """
     own = replicas.passive
     differing = {table.table: table for table in result.tables if table.differing}
-    with failures(Sentence("The data cannot be repaired")):
+    with translate_errors(Sentence("The data cannot be repaired")):
         tables = {name: table for name, table in plan_comparisons(replicas).items() if str(table.table) in differing}
         with owner_rights.transaction(own) as owners:
-            replacement = Replacement(owners, replicas.active, [comparison.table for comparison in tables.values()])
+            replacement = RowReplacement(owners, replicas.active, [comparison.table for comparison in tables.values()])
             dirty: dict[Name, Collection[Key] | None] = {}
             for name, comparison in tables.items():
                 known = differing[str(comparison.table)]
@@ -60,7 +60,7 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> Repair:
                 dirty[name] = _collect_differences(replacement, comparison, keys)
             replacement.fetch()
             term = fetch_one(own, "SELECT term FROM hsmx_cluster.node")
-            quarantined = replacement.keep_differences(uuid4(), Source(replicas.passive_id, term))
+            quarantined = replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term))
             if not _is_following(own):  # this gateway has become active, or a resync would forget the new keys
                 raise RequestRefused(
                     Sentence("The data cannot be repaired while the passive gateway does not replicate."),
@@ -68,13 +68,13 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> Repair:
                 )
             for name, dirty_keys in dirty.items():
                 _mark_dirty(own, tables[name].table, dirty_keys)
-    return Repair(tuple(differing), quarantined)
+    return RepairResult(tuple(differing), quarantined)
 
 
 def wait_for_resync(passive: Connection) -> None:
     """Wait until the listed rows are replaced and the changes stream again."""
     deadline = time.monotonic() + RESYNC_TIMEOUT_S
-    with failures(Sentence("The data cannot be repaired")):
+    with translate_errors(Sentence("The data cannot be repaired")):
         while not _is_following(passive):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
@@ -85,14 +85,16 @@ def wait_for_resync(passive: Connection) -> None:
 
 
 def _is_following(passive: Connection) -> bool:
-    # In this order: a resync disables its subscription before it deletes the keys.
+    # The order matters: a resync disables its subscription before it deletes the keys.
     if fetch_one(passive, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"):
         return False
-    streams = subscriptions.streams(passive)
+    streams = subscriptions.read_subscription_states(passive)
     return bool(streams) and all(stream.enabled for stream in streams)
 
 
-def _collect_differences(replacement: Replacement, comparison: TableComparison, keys: Iterable[Key]) -> set[Key] | None:
+def _collect_differences(
+    replacement: RowReplacement, comparison: TableComparison, keys: Iterable[Key]
+) -> set[Key] | None:
     """Add keys to the replacement. Return them, or None if the whole table is to be replaced."""
     table = comparison.table
     collected: set[Key] = set()

@@ -15,13 +15,13 @@ from ..api import DatabaseReport, OutgoingStatus
 from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 _Key = TypeVar("_Key")
-#: A stream is proven if the peer has applied everything that is older than this, s.
+#: A stream counts as up to date if the peer has applied all changes older than this, s.
 MAX_LAG_S: Final = 5.0
 #: Delay of the alarm that a stream is behind, s. A large transaction takes less.
 LAG_ALARM_DELAY_S: Final = 30.0
 #: Delay of the alarm that an apply worker waits for a lock, s. A usual migration takes less.
 LOCK_ALARM_DELAY_S: Final = 15.0
-#: The replicator reports every second. An older report proves nothing, s.
+#: Maximum age of a stream report that counts as a readiness proof, s. The replicator reports every second.
 MAX_REPORT_AGE_S: Final = 15.0
 #: Key and subject of each stream's proof.
 _PROOFS: Final = {
@@ -33,7 +33,7 @@ _ALTERED: Final = Sentence("Somebody changed the cluster's publications. They ar
 
 
 @dataclass(frozen=True)
-class Delivery:
+class StreamDelivery:
     """One stream from this gateway to its peer.
 
     :param has_slot: its replication slot is usable.
@@ -66,7 +66,7 @@ class StreamReport:
 
     observed_at: float
     writable: bool
-    deliveries: tuple[Delivery, ...]
+    deliveries: tuple[StreamDelivery, ...]
     altered: tuple[str, ...]
     findings: tuple[Finding, ...]
     tables_digest: int = 0
@@ -83,7 +83,7 @@ class StreamReport:
 
     @classmethod
     def from_dict(cls, data: OutgoingStatus) -> StreamReport:
-        deliveries = tuple(Delivery(**delivery) for delivery in data["deliveries"])
+        deliveries = tuple(StreamDelivery(**delivery) for delivery in data["deliveries"])
         findings = tuple(Finding(**finding) for finding in data["findings"])
         altered = tuple(data["altered"])
         return cls(data["observed_at"], data["writable"], deliveries, altered, findings, data["tables_digest"])
@@ -97,10 +97,10 @@ class StreamHealth:
         self._role = ""
         self._follows = False
         self._behind_since: dict[str, float] = {}
-        self._blocked_since: dict[tuple[str, int], float] = {}  # by subscription and blocking process
+        self._blocked_since: dict[tuple[str, int], float] = {}  # keyed by subscription and blocking process
 
     def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
-        """Take the replicator's reply, with the roles at that time."""
+        """Store the replicator's stream report, together with the gateways' roles at that time."""
         self._role = role
         self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
         if report is None:  # the replicator is of an earlier version
@@ -110,7 +110,7 @@ class StreamHealth:
         self._follows = reply["follows"] and not reply["following"]["under_way"]
         blocked = [(stream["name"], stream["blocked_by"]) for stream in streams if stream["blocked_by"]]
         self._blocked_since = {wait: self._blocked_since.get(wait, now) for wait in blocked}
-        # A peer that reads no stream at all is away or being copied, and other alarms say so.
+        # A peer that reads no stream is unreachable or in its initial copy. Other alarms report that.
         expected = peer_role == "passive" and report.writable and any(each.connected for each in report.deliveries)
         self._behind_since = {
             delivery.subscription: self._behind_since.get(delivery.subscription, now)
@@ -142,7 +142,7 @@ class StreamHealth:
 
     def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the active gateway: yield an alarm if a stream has been behind for long."""
-        for subscription in self._lasting_longer_than(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+        for subscription in self._filter_by_duration(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "data_behind",
                 "critical",
@@ -156,7 +156,7 @@ class StreamHealth:
 
     def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
-        for _, pid in self._lasting_longer_than(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+        for _, pid in self._filter_by_duration(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "apply_blocked",
                 "critical",
@@ -173,12 +173,12 @@ class StreamHealth:
                 ),
             )
 
-    def _lasting_longer_than(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
+    def _filter_by_duration(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
         report = self.report
         return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 
 
-def _prove_delivery(report: StreamReport, delivery: Delivery, peer: str) -> Proof:
+def _prove_delivery(report: StreamReport, delivery: StreamDelivery, peer: str) -> Proof:
     key, subject = _PROOFS[delivery.subscription]
     if report.altered:
         return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)

@@ -16,13 +16,13 @@ from ..config import ReplicatorConfig
 from ..failover import subscriptions
 from ..postgres.connections import Connection
 from ..storage import publication_checks
-from .stream_health import Delivery, StreamReport
+from .stream_health import StreamDelivery, StreamReport
 
-#: How often the published tables and other people's publications are checked, s.
+#: How often the published tables and third-party publications are checked, s.
 CATALOG_INTERVAL_S: Final = 5.0
-#: Positions that are remembered. A stream that is further behind counts as not moving.
+#: Number of WAL positions that are remembered. A stream that lags behind all of them counts as not moving.
 MAX_POSITIONS: Final = 60
-#: The flushed position. For each named slot that is usable: what it has confirmed, and what its reader has reported.
+#: Selects the flushed WAL position, and for each usable slot the confirmed and the reported position.
 _POSITIONS: Final = b"""
 SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint, s.slot_name::text, (s.confirmed_flush_lsn - '0/0')::bigint,
        (r.write_lsn - '0/0')::bigint
@@ -34,11 +34,11 @@ LEFT JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid
 
 
 class StreamMonitor:
-    """Reports how far the peer has come in each stream, and whether the publications and slots are in order."""
+    """Reports the peer's position in each stream, and whether the publications and slots are intact."""
 
     def __init__(self) -> None:
         self._positions: deque[tuple[float, int]] = deque(maxlen=MAX_POSITIONS)
-        self._deliveries: tuple[Delivery, ...] = ()
+        self._deliveries: tuple[StreamDelivery, ...] = ()
         self._findings: list[Finding] = []
         self._tables_digest = 0
         self._catalog_checked_at = float("-inf")
@@ -46,33 +46,37 @@ class StreamMonitor:
     def poll(self, connection: Connection, setup: ReplicatorConfig, writable: bool) -> StreamReport:
         """Observe the streams. Call about once a second."""
         now = boot_time_s()
-        slots = {name: subscriptions.slot_of(name, setup.peer_id) for name in subscriptions.subscriptions(setup.scope)}
+        slots = {
+            name: subscriptions.get_slot_name(name, setup.peer_id)
+            for name in subscriptions.list_subscription_names(setup.scope)
+        }
         rows = connection.execute(_POSITIONS, (list(slots.values()),), prepare=True).fetchall()
         flushed = rows[0][0]
         positions = {slot: (confirmed, reported) for _, slot, confirmed, reported in rows}
-        if not writable or (self._positions and flushed < self._positions[-1][1]):  # another term, or a restored server
+        # The term has changed, or the server was restored.
+        if not writable or (self._positions and flushed < self._positions[-1][1]):
             self._positions.clear()
         if writable:
             self._positions.append((now, flushed))
         self._deliveries = tuple(self._measure_delivery(name, positions.get(slot)) for name, slot in slots.items())
         if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
             self._catalog_checked_at = now
-            self._tables_digest = publication_checks.tables_digest(connection)
-            self._findings = list(publication_checks.check_foreign(connection))
-        altered = publication_checks.altered_publications(connection)
+            self._tables_digest = publication_checks.read_tables_digest(connection)
+            self._findings = list(publication_checks.check_foreign_publications(connection))
+        altered = publication_checks.find_altered_publications(connection)
         return StreamReport(now, writable, self._deliveries, tuple(altered), tuple(self._findings), self._tables_digest)
 
-    def _measure_delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> Delivery:
-        """Compare the noted positions with those that a slot has confirmed and that its reader has reported."""
+    def _measure_delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> StreamDelivery:
+        """Measure a stream's lag by comparing recorded WAL positions with those that the peer has confirmed."""
         if slot is None:
-            return Delivery(subscription, False, False, None, 0.0, 0)
+            return StreamDelivery(subscription, False, False, None, 0.0, 0)
         confirmed, reported = slot
         reached = confirmed if reported is None else reported
         delivered = [at for at, position in self._positions if reported is not None and position <= reported]
         pending = [(at, position) for at, position in self._positions if position > reached]
         lag_s = pending[-1][0] - pending[0][0] if pending else 0.0
         lag_bytes = pending[-1][1] - reached if pending else 0
-        return Delivery(subscription, True, reported is not None, max(delivered, default=None), lag_s, lag_bytes)
+        return StreamDelivery(subscription, True, reported is not None, max(delivered, default=None), lag_s, lag_bytes)
 
     @property
     def lag_bytes(self) -> int:

@@ -10,15 +10,15 @@ from ..api import ComparisonResult, TableComparison
 Verdict = Literal["equal", "different", "unknown"]
 
 
-def table_verdict(table: TableComparison) -> Verdict:
-    """Return the verdict on one table of a result."""
+def judge_table(table: TableComparison) -> Verdict:
+    """Return the verdict on one table of a comparison result."""
     if table["equal"]:
         return "equal"
     return "different" if table["differing"] or table.get("differing_rows") else "unknown"
 
 
-def overall_verdict(result: ComparisonResult) -> Verdict:
-    """Return the verdict on all tables."""
+def judge_all_tables(result: ComparisonResult) -> Verdict:
+    """Return the overall verdict on all tables of a comparison result."""
     if result["equal"]:
         return "equal"
-    return "different" if "different" in map(table_verdict, result["tables"]) else "unknown"
+    return "different" if "different" in map(judge_table, result["tables"]) else "unknown"

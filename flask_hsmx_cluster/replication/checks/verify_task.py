@@ -19,19 +19,19 @@ from ..resync.verify import Replicas, VerifyProgress, VerifyResult, verify
 from ..scope.scope import Scope
 from ..task import BackgroundTask, Fields
 from . import repair
-from .verdict import overall_verdict, table_verdict
+from .verdict import judge_all_tables, judge_table
 
-#: By rank.
+#: The comparison modes, by priority.
 MODES: Final = get_args(ComparisonMode)
 #: Opens a connection with an application name.
 Opener = Callable[[str], Connection]
 SESSION_NAME: Final = "hsmx_cluster verify"
 
-#: A scheduled comparison rests this many times as long as it has worked.
+#: A scheduled comparison pauses for this multiple of its working time, to limit the load.
 REST_FACTOR: Final = 3.0
-#: Keys shown of each table that differs.
+#: Maximum number of keys shown for each differing table.
 MAX_KEYS_SHOWN: Final = 20
-#: Characters shown of each part of a key, and bytes of JSON of all keys: they are part of every status reply.
+#: Maximum characters of each key part, and maximum JSON bytes of all keys. The keys are part of every status reply.
 MAX_KEY_CHARACTERS: Final = 80
 MAX_KEYS_BYTES: Final = 100_000
 #: Subject and remedy of a failed connection. The passive gateway compares, but both show the error.
@@ -47,7 +47,7 @@ class _Superseded(Exception):
 
 
 class ComparisonTask(BackgroundTask[Comparison]):
-    """One comparison at a time. A request replaces a scheduled one, which may have read a table long ago."""
+    """Runs one data comparison at a time. A manual request replaces a scheduled run, whose results may be outdated."""
 
     def __init__(self) -> None:
         idle = Comparison(
@@ -63,14 +63,17 @@ class ComparisonTask(BackgroundTask[Comparison]):
             repaired=None,
         )
         super().__init__("verify", idle)
-        self._lock = threading.RLock()  # a request changes the state too
+        self._lock = threading.RLock()  # a new request also changes the state
         self._superseded = threading.Event()
         self._working_since = 0.0
 
     def begin(
         self, active: Opener, passive: Opener, scope: Scope, passive_id: str, mode: ComparisonMode = "requested"
     ) -> Comparison:
-        """Start a run. One that is under way starts again if this mode ranks higher, and otherwise goes on."""
+        """Start a comparison.
+
+        A running comparison restarts if the new mode has a higher priority, and otherwise continues.
+        """
 
         def work() -> Fields:
             with self._lock:
@@ -82,11 +85,11 @@ class ComparisonTask(BackgroundTask[Comparison]):
                 _open_session(passive, name, *_PASSIVE) as copy,
             ):
                 replicas = Replicas(source, copy, scope, passive_id)
-                return {"result": result_as_json(self._repair(replicas) if repairs else self._verify(replicas))}
+                return {"result": serialize_result(self._repair(replicas) if repairs else self._verify(replicas))}
 
         with self._lock:
             if not self._state["under_way"]:
-                if self.under_way():  # it has reported its end already
+                if self.under_way():  # the comparison has already reported its end
                     self._thread.join()
                 self._start(work, mode=mode)
             elif MODES.index(mode) > MODES.index(self._state["mode"]):
@@ -121,7 +124,8 @@ class ComparisonTask(BackgroundTask[Comparison]):
         result = self._verify(replicas)
         if not any(table.differing for table in result.tables):
             return result
-        self._update(progress=None, result=result_as_json(result))  # it counts even if the repair fails
+        # The comparison result counts even if the repair fails.
+        self._update(progress=None, result=serialize_result(result))
         repaired = repair.quarantine_differences(replicas, result)
         repair.wait_for_resync(replicas.passive)
         self._update(repaired=asdict(repaired), result=None)
@@ -139,7 +143,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
 
 @contextmanager
 def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -> Iterator[Connection]:
-    """Connect to one gateway's database. If that fails or breaks, say which one it was."""
+    """Connect to one gateway's database. A connection error names that gateway."""
     connection = None
     try:
         with open_database(name) as connection:
@@ -150,7 +154,7 @@ def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -
         raise DatabaseFailure(joined([subject, error.message], ": "), remedy) from None
 
 
-def result_as_json(result: VerifyResult) -> ComparisonResult:
+def serialize_result(result: VerifyResult) -> ComparisonResult:
     """Return a result in a form that fits into a message between the gateways."""
     tables: list[TableComparison] = []
     bytes_left = MAX_KEYS_BYTES
@@ -170,6 +174,6 @@ def result_as_json(result: VerifyResult) -> ComparisonResult:
             "incomplete": table.incomplete,
             "problem": table.problem,
         }
-        tables.append({**entry, "verdict": table_verdict(entry)})
+        tables.append({**entry, "verdict": judge_table(entry)})
     summary: ComparisonResult = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
-    return {**summary, "verdict": overall_verdict(summary)}
+    return {**summary, "verdict": judge_all_tables(summary)}

@@ -15,25 +15,25 @@ from ...core.linux.clock import boot_time_s
 from ...core.logs import Trouble
 from ...errors import ClusterError, Finding
 from ..api import CommitObservation
-from ..postgres.connections import Connection, DatabaseFailure, failures
+from ..postgres.connections import Connection, DatabaseFailure, translate_errors
 from ..postgres.names import SUBSCRIPTION
 from . import commit_mode
 from .commit_probe import CommitProbe
 
 log = logging.getLogger(__name__)
-#: Interval of test commits while the mode is as requested, and otherwise, s.
+#: Intervals between test commits, s: while the commit mode is as requested, and while it is not.
 PROBE_INTERVAL_S: Final = 10.0
 RETRY_INTERVAL_S: Final = 0.2
-#: Test commits in a row, if the peer confirms them too fast to be watched.
+#: Number of consecutive test commits, if the peer confirms them too fast for the wait to be observed.
 MAX_PROBES: Final = 20
-#: A test commit that waits for longer is given up, s.
+#: Timeout of a test commit, s.
 PROBE_TIMEOUT_S: Final = 1.0
-#: PostgreSQL usually applies a new name within this time, s.
+#: PostgreSQL usually applies a new synchronous standby name within this time, s.
 RELOAD_TIMEOUT_S: Final = 0.05
-#: Interval of attempts to set a name that PostgreSQL does not apply, s. Each one is logged by the server.
+#: Retry interval for setting a standby name that PostgreSQL does not apply, s. The server logs each attempt.
 RESTORE_INTERVAL_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.01
-#: While waits must be cancelled, a test commit checks at this interval whether that is still so, s.
+#: Interval of the test commits that check whether waiting commits must still be cancelled, s.
 CANCEL_INTERVAL_S: Final = 1.0
 #: Delay of the alarm that commits do not behave as requested, s.
 ALARM_AFTER_S: Final = 5.0
@@ -43,8 +43,8 @@ FROM pg_stat_activity WHERE wait_event = 'SyncRep'"""
 
 
 @dataclass(eq=False)
-class _Request:
-    """A commit mode, and what was seen since it was requested. Times are boot time, s.
+class _ModeRequest:
+    """A requested commit mode, and the test results since the request. Times are boot time, s.
 
     :param waited: whether the last test commit waited for the peer.
     :param unmet_since: since when commits are seen to behave otherwise.
@@ -67,9 +67,10 @@ class _Superseded(Exception):
 
 
 class CommitControl:
-    """A thread that puts the synchronous name back, makes test commits, and frees commits that must not wait.
+    """A thread that enforces the requested commit mode and verifies it with test commits.
 
-    PostgreSQL may be unable to clear the name: its configuration has an error, ``ALTER SYSTEM`` is refused, or the
+    It restores ``synchronous_standby_names`` if that was changed. PostgreSQL may be unable to clear the name: its
+    configuration has an error, ``ALTER SYSTEM`` is refused, or the
     checkpointer is busy. Each wait is then cancelled, which acknowledges the commit just as clearing the name does.
 
     :param open_connection: opens a session with the given name.
@@ -77,8 +78,8 @@ class CommitControl:
 
     def __init__(self, open_connection: Callable[[str], Connection]) -> None:
         self._open = open_connection
-        self._request: _Request | None = None
-        self._lock = threading.Lock()  # nothing is set, cancelled or reported for a request that has been replaced
+        self._request: _ModeRequest | None = None
+        self._lock = threading.Lock()  # keeps a replaced request from setting, cancelling or reporting anything
         self._wake = threading.Event()
         self._stopped = False
         self._report: Callable[[bool], None] = lambda _waited: None
@@ -93,11 +94,11 @@ class CommitControl:
         return request.synchronous if request else None
 
     def request(self, connection: Connection, synchronous: bool) -> None:
-        """Set the mode. If PostgreSQL refuses, the thread goes on trying."""
+        """Set the commit mode. If PostgreSQL refuses, the thread keeps retrying."""
         with self._lock:
             if self.synchronous != synchronous:
-                self._request = _Request(synchronous)
-                self._set_name(connection, self._request)
+                self._request = _ModeRequest(synchronous)
+                self._set_standby_name(connection, self._request)
         self._wake.set()
 
     def adopt(self, connection: Connection) -> bool:
@@ -107,20 +108,20 @@ class CommitControl:
         return bool(self.synchronous)
 
     def suspend(self) -> None:
-        """Leave the name and the waiting commits alone until the next request."""
+        """Stop enforcing the commit mode until the next request."""
         with self._lock:
             self._request = None
         self._wake.set()
 
     def notice_name(self, name: str) -> None:
-        """Check at once if the name in force is not the requested one."""
+        """Check the commit mode immediately if the effective synchronous standby name is not the requested one."""
         request = self._request
         if request and name != request.name:
             self._wake.set()
 
     def observation(self) -> CommitObservation:
         """Return the requested mode, what the last test commit showed, and when."""
-        request = self._request or _Request(False)
+        request = self._request or _ModeRequest(False)
         return {"synchronous": request.synchronous, "waited": request.waited, "observed_at": request.observed_at}
 
     def findings(self) -> Iterator[Finding]:
@@ -143,14 +144,14 @@ class CommitControl:
     def run(self, report: Callable[[bool], None]) -> None:
         """Work until :meth:`stop` is called.
 
-        :param report: told whether a test commit waited, while the requested mode is synchronous.
+        :param report: called with whether a test commit waited, while the requested mode is synchronous.
         """
         self._report = report
         self._wake.wait()
         while not self._stopped:
             try:
                 with (
-                    failures(_FAILED),
+                    translate_errors(_FAILED),
                     self._open("hsmx_cluster commit control") as connection,
                     closing(CommitProbe(self._open, connection)) as probe,
                 ):
@@ -167,7 +168,7 @@ class CommitControl:
         self.suspend()
 
     def _maintain(self, connection: Connection, probe: CommitProbe) -> None:
-        """Check the mode until none has been requested for a while. A handover only suspends it for a moment."""
+        """Enforce the commit mode until no mode has been requested for a while. A handover suspends it only briefly."""
         while not self._stopped:
             self._wake.clear()
             request = self._request
@@ -176,7 +177,7 @@ class CommitControl:
                     return
                 continue
             with suppress(_Superseded):
-                in_force = self._restore_name(connection, request)
+                in_force = self._restore_standby_name(connection, request)
                 if in_force and request.synchronous:
                     met = self._check_waiting(probe, request)
                 else:
@@ -184,19 +185,19 @@ class CommitControl:
                 self._trouble.over()
                 self._wake.wait(PROBE_INTERVAL_S if met else RETRY_INTERVAL_S)
 
-    def _restore_name(self, connection: Connection, request: _Request) -> bool:
-        """Put the name back if somebody has changed it, and return whether it is in force."""
+    def _restore_standby_name(self, connection: Connection, request: _ModeRequest) -> bool:
+        """Restore the synchronous standby name if it was changed, and return whether it is in effect."""
         configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
             request.set_at = None
             return True
         if request.synchronous and request.waited and in_force != request.name:
-            self._record(request, waited=False)
+            self._record_test_commit(request, waited=False)
         if request.set_at is None or boot_time_s() - request.set_at >= RESTORE_INTERVAL_S:
             if request.set_at is None:
                 log.warning("synchronous_standby_names is not as the cluster set it, and is put back")
-            with self._acting_for(request):
-                self._set_name(connection, request)
+            with self._lock_for_request(request):
+                self._set_standby_name(connection, request)
         deadline = boot_time_s() + RELOAD_TIMEOUT_S
         while in_force != request.name and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
@@ -205,18 +206,18 @@ class CommitControl:
             request.set_at = None
         return in_force == request.name
 
-    def _set_name(self, connection: Connection, request: _Request) -> None:
+    def _set_standby_name(self, connection: Connection, request: _ModeRequest) -> None:
         request.set_at = boot_time_s()
         try:
-            with failures(_FAILED):
+            with translate_errors(_FAILED):
                 commit_mode.set_standby_name(connection, request.name)
         except DatabaseFailure as error:
             self._refusals.failed(error.message)
         else:
             self._refusals.over()
 
-    def _check_waiting(self, probe: CommitProbe, request: _Request) -> bool:
-        """Return whether a commit was seen waiting. One that the peer does not confirm in time shows nothing."""
+    def _check_waiting(self, probe: CommitProbe, request: _ModeRequest) -> bool:
+        """Return whether a test commit waited for the peer. A commit that is not confirmed in time is inconclusive."""
         for _ in range(MAX_PROBES):
             deadline = boot_time_s() + PROBE_TIMEOUT_S
             probe.start()
@@ -224,19 +225,19 @@ class CommitControl:
                 if request is not self._request or (probe.seen_waiting and boot_time_s() > deadline):
                     return False
             if (waited := probe.waited()) is not None:
-                self._record(request, waited)
+                self._record_test_commit(request, waited)
                 return waited
         return False
 
-    def _check_released(self, connection: Connection, probe: CommitProbe, request: _Request) -> bool:
-        """Cancel all waits until a commit goes through by itself; return whether the mode is as requested."""
-        if request.synchronous:  # the name is not ours, so no wait is for the peer
-            self._record(request, waited=False)
+    def _check_released(self, connection: Connection, probe: CommitProbe, request: _ModeRequest) -> bool:
+        """Cancel waiting commits until a test commit no longer waits; return whether the mode is as requested."""
+        if request.synchronous:  # the standby name is not the cluster's, so no commit waits for the peer
+            self._record_test_commit(request, waited=False)
         elif request.waited is None:
-            time.sleep(RELOAD_TIMEOUT_S)  # also leaves the processor to a takeover
+            time.sleep(RELOAD_TIMEOUT_S)  # the pause also frees the CPU for a takeover
         while True:
             try:
-                with failures(_FAILED):
+                with translate_errors(_FAILED):
                     probe.start()
                     while not probe.poll(POLL_INTERVAL_S):
                         self._cancel_waits(connection, request)
@@ -244,30 +245,33 @@ class CommitControl:
                 self._cancel_waits_for(connection, request, CANCEL_INTERVAL_S)
                 raise
             if not probe.seen_waiting and probe.waited() is False:
-                self._record(request, waited=False)
+                self._record_test_commit(request, waited=False)
                 return not request.synchronous
             if not probe.seen_waiting:
                 return False
             if not request.synchronous:
-                self._record(request, waited=True)
+                self._record_test_commit(request, waited=True)
             self._cancel_waits_for(connection, request, CANCEL_INTERVAL_S)
-            if self._restore_name(connection, request) and request.synchronous:
+            if self._restore_standby_name(connection, request) and request.synchronous:
                 return False
 
-    def _cancel_waits_for(self, connection: Connection, request: _Request, duration_s: float) -> None:
+    def _cancel_waits_for(self, connection: Connection, request: _ModeRequest, duration_s: float) -> None:
         deadline = boot_time_s() + duration_s
         while boot_time_s() < deadline:
             self._cancel_waits(connection, request)
             time.sleep(POLL_INTERVAL_S)
 
-    def _cancel_waits(self, connection: Connection, request: _Request) -> None:
-        """Cancel the waits that have lasted since the last poll. A shorter one may end, and its next statement fail."""
-        with self._acting_for(request):
+    def _cancel_waits(self, connection: Connection, request: _ModeRequest) -> None:
+        """Cancel the commits that have waited since the last poll.
+
+        Cancelling a newer one might hit its next statement.
+        """
+        with self._lock_for_request(request):
             rows = connection.execute(_CANCEL, (self._waiting,), prepare=True).fetchall()
         self._waiting = [transaction for transaction, cancelled in rows if not cancelled]
 
-    def _record(self, request: _Request, waited: bool) -> None:
-        with self._acting_for(request):
+    def _record_test_commit(self, request: _ModeRequest, waited: bool) -> None:
+        with self._lock_for_request(request):
             request.waited = waited
             request.observed_at = boot_time_s()
             if waited == request.synchronous:
@@ -278,7 +282,7 @@ class CommitControl:
                 self._report(waited)
 
     @contextmanager
-    def _acting_for(self, request: _Request) -> Iterator[None]:
+    def _lock_for_request(self, request: _ModeRequest) -> Iterator[None]:
         with self._lock:
             if request is not self._request:
                 raise _Superseded

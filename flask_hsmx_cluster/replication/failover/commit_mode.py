@@ -21,7 +21,7 @@ from ...core.logs import Trouble
 from ...core.rpc.worker_api import FollowerReport
 from ...errors import ClusterError
 from ..config import ReplicatorConfig
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import FOLLOWS, SUBSCRIPTION, WAITS
 from . import subscriptions, timelines, write_fence
 
@@ -37,7 +37,7 @@ _PEER_MODE = b"""SELECT current_setting('synchronous_standby_names') = %s,
     (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
 #: The lag must shrink linearly to zero within this time, s.
 CATCH_UP_TARGET_S: Final = 5.0
-#: Each transaction is slowed by this much at most, ms.
+#: Maximum delay of each transaction, ms.
 MAX_DELAY_MS: Final = 50
 #: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
 THROTTLE_TIMEOUT_S: Final = 30.0
@@ -59,8 +59,8 @@ _JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = N
 
 
 @dataclass(frozen=True)
-class Follower:
-    """The peer's subscriptions as the active one sees them.
+class FollowerState:
+    """The state of the peer's subscriptions, as seen from the active gateway.
 
     :param streaming: its synchronous subscription has caught up and streams.
     :param lag_bytes: what it has not confirmed yet.
@@ -75,13 +75,13 @@ class Follower:
 
 
 def read_standby_names(connection: Connection) -> tuple[str, str]:
-    """Return the synchronous name in the configuration files, and the one in force in this session."""
+    """Return the synchronous standby name from the configuration files, and the one in effect in this session."""
     [(configured, in_force)] = connection.execute(_NAMES, prepare=True).fetchall()
     return configured, in_force
 
 
-def configured_standby_name(connection: Connection) -> str:
-    """Return the synchronous name that was set last, "" for asynchronous commits.
+def read_configured_standby_name(connection: Connection) -> str:
+    """Return the synchronous standby name that was set last; "" for asynchronous commits.
 
     Read from the file: for some milliseconds after it was set, a session still shows the one before.
     """
@@ -89,24 +89,24 @@ def configured_standby_name(connection: Connection) -> str:
 
 
 def set_standby_name(connection: Connection, standby: str) -> None:
-    """Set the synchronous name; "" releases every commit that waits.
+    """Set ``synchronous_standby_names``; "" releases every waiting commit.
 
     It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.
     """
     configured, in_force = read_standby_names(connection)
     if configured == in_force == standby:
         return
-    if configured != standby or not configured:  # a syntax error hides the configured name
+    if configured != standby or not configured:  # a syntax error hides the configured standby name
         connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(sql.Literal(standby)))
     connection.execute(b"SELECT pg_reload_conf()")
     if standby == SUBSCRIPTION:
         connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's FlushControl listens
 
 
-def follower(connection: Connection, slot: str) -> Follower:
-    """Return how the peer follows.
+def follower(connection: Connection, slot: str) -> FollowerState:
+    """Return the state of the peer's subscriptions.
 
-    :param slot: its slot here.
+    :param slot: the peer's replication slot on this gateway.
     """
     row = connection.execute(
         b"""SELECT coalesce(r.state = 'streaming', false),
@@ -118,7 +118,7 @@ def follower(connection: Connection, slot: str) -> Follower:
         (SUBSCRIPTION, slot),
         prepare=True,
     ).fetchone()
-    return Follower(*row) if row else Follower(False, 0, 0, "")
+    return FollowerState(*row) if row else FollowerState(False, 0, 0, "")
 
 
 class FlushControl:
@@ -165,7 +165,7 @@ class FlushControl:
     def _run(self) -> None:
         try:
             with (
-                failures(Sentence("The other gateway's commit mode cannot be read")),
+                translate_errors(Sentence("The other gateway's commit mode cannot be read")),
                 self._open_own() as own,
                 self._open_peer() as peer,
             ):
@@ -176,8 +176,8 @@ class FlushControl:
 
     def _may_follow(self, own: Connection, peer: Connection) -> bool:
         """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
-        timelines.begin(own)
-        streams = subscriptions.streams(own)
+        timelines.record_start_lsn(own)
+        streams = subscriptions.read_subscription_states(own)
         begun = timelines.has_incarnation(peer)
         reasons = [
             timelines.detect_older_publisher(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
@@ -224,16 +224,16 @@ class FlushControl:
             self._diverged.over()
             # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.
             if waits != flushes and (waits or not before):
-                flush_each_commit(own, waits)
+                set_apply_flushing(own, waits)
             before = waits
             if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
-                time.sleep(FAST_POLL_INTERVAL_S)  # it is in force in a moment
+                time.sleep(FAST_POLL_INTERVAL_S)  # the new name takes effect shortly
             else:
                 select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
 
 
-def flush_each_commit(own: Connection, on: bool) -> None:
-    """Let the apply worker flush each commit from its next transaction on, or none; flush what it has applied."""
+def set_apply_flushing(own: Connection, on: bool) -> None:
+    """Turn the apply worker's flush after each commit on or off, and flush what it has already applied."""
     with own.transaction():
         own.execute(f"SET LOCAL synchronous_commit = {'local' if on else 'off'}".encode())
         own.execute(
@@ -258,7 +258,7 @@ class WriteThrottle:
         self._low_at = 0.0
 
     def update(self, at: float, written: int, applied: int | None) -> int:
-        """Return by how much each transaction is to be slowed until the next update, ms.
+        """Return the delay to add to each transaction until the next update, ms.
 
         :param at: monotonic time, s.
         :param written: position of this gateway's log, bytes.
@@ -266,7 +266,7 @@ class WriteThrottle:
         """
         before = self._written
         self._written = written
-        if applied is None or before is None or applied >= before:  # it has what was written at the last look
+        if applied is None or before is None or applied >= before:  # the peer has all writes up to the previous poll
             self._began = None
             self.ms = 0
             return 0
@@ -293,8 +293,8 @@ class FollowerMonitor:
     """Monitors the peer's replication on the active gateway, and throttles writers while it lags.
 
     :param connection: returns the present thread's connection to this gateway's database.
-    :param setup: returns the set-up.
-    :param notice_name: told the synchronous name in force.
+    :param setup: returns the replicator's configuration.
+    :param notice_name: called with the effective synchronous standby name.
     """
 
     def __init__(
@@ -319,7 +319,7 @@ class FollowerMonitor:
         """
         connection = self._connection()
         setup = self._setup()
-        slot = subscriptions.slot_of(SUBSCRIPTION, setup.peer_id)
+        slot = subscriptions.get_slot_name(SUBSCRIPTION, setup.peer_id)
         replica = follower(connection, slot)
         row = connection.execute(
             _FOLLOWER_QUERY, (self._previous_lsn, FOLLOWS, self._previous_lsn, slot), prepare=True
@@ -332,7 +332,7 @@ class FollowerMonitor:
         caught_up = bool(replica.streaming and follows and joined)
         system = setup.peer.system if setup.peer is not None else ""
         if replica.streaming and row and system and joined != system:
-            # Positions of another database's log mean nothing in this one's.
+            # WAL positions of a replaced peer database are meaningless here.
             connection.execute(_JOINED, (system,), prepare=True)
         self._previous_lsn = seen_lsn
         brake_ms = self._apply_throttle(connection, written, applied if setup.synchronous else None)
@@ -349,7 +349,7 @@ class FollowerMonitor:
     def _apply_throttle(self, connection: Connection, written: int, applied: int | None) -> int:
         ms = self._throttle.update(time.monotonic(), written, applied)
         if ms or ms != self._throttled_ms:
-            write_fence.throttle(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_LEASE_S)
+            write_fence.throttle_writes(connection, ms, time.clock_gettime(time.CLOCK_BOOTTIME) + THROTTLE_LEASE_S)
         if bool(ms) != bool(self._throttled_ms):
             log.info("Writes are throttled until the other gateway has caught up" if ms else "Throttling has ended")
         self._throttled_ms = ms

@@ -27,7 +27,8 @@ SELECT set_config('hsmx_cluster.probe', pg_logical_emit_message(true, 'hsmx_clus
 COMMIT;
 SELECT EXISTS (SELECT FROM pg_stat_replication
     WHERE application_name = '{SUBSCRIPTION}' AND flush_lsn > current_setting('hsmx_cluster.probe')::pg_lsn)""".encode()
-# A wait may last only 0.2 ms, so the server polls, for some milliseconds. The unused n makes it call anew for each row.
+# A wait may last only 0.2 ms, so the server itself polls for some milliseconds. The unused n forces a new call for each
+# row.
 _SEEN_WAITING: Final = b"""SELECT EXISTS (
     SELECT FROM generate_series(1, 300) AS n, pg_stat_get_activity(%s + 0 * n) WHERE wait_event = 'SyncRep')"""
 _TERMINATE: Final = b"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = %s"
@@ -48,7 +49,7 @@ class CommitProbe:
         self.seen_waiting = False
 
     def start(self) -> None:
-        """Start a commit. An earlier one that still waits is ended."""
+        """Start a test commit. An earlier one that still waits is terminated."""
         if self._running:
             self.close()
         if self._committer is None:
@@ -58,9 +59,9 @@ class CommitProbe:
         self._committer.pgconn.send_query(_COMMIT)
 
     def poll(self, timeout_s: float) -> bool:
-        """Watch the commit, and return whether it has ended.
+        """Return whether the test commit has ended.
 
-        :raises DatabaseFailure: it has failed.
+        :raises DatabaseFailure: the commit has failed.
         """
         assert self._committer is not None
         session = self._committer.pgconn
@@ -86,7 +87,7 @@ class CommitProbe:
         return True if self.seen_waiting else None
 
     def close(self) -> None:
-        """End the session. One that waits would not notice that its client has gone."""
+        """Terminate the committing session. A waiting session would not notice that its client has gone."""
         if self._committer is not None:
             self._committer.close()
             self._committer = None

@@ -7,7 +7,7 @@ from enum import StrEnum
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
 
-#: The file in the state directory that remembers the database.
+#: The file in the state directory that records the database's identity.
 CENSUS_FILE = "database_census.json"
 
 
@@ -16,9 +16,9 @@ class Condition(StrEnum):
 
     SOUND = "sound"
     UNAVAILABLE = "unavailable"  #: the agent cannot log in, or waits for the end of a restore
-    RESTORED = "restored"  #: it has moved with its rows, and the peer had all of them
-    RESTORED_AHEAD = "restored ahead"  #: it has moved with its rows, and the peer may lack some
-    LOST = "lost"  #: it has lost rows
+    RESTORED = "restored"  #: the database was replaced with its rows intact, and the peer had all of them
+    RESTORED_AHEAD = "restored ahead"  #: the database was replaced with its rows intact, but the peer may lack some
+    LOST = "lost"  #: the database has lost rows
 
     def is_healthy(self, peer_lost_rows: bool) -> bool:
         """Return whether the gateway counts as healthy. A restored database is better than one without its rows."""
@@ -26,7 +26,8 @@ class Condition(StrEnum):
 
 
 RESTORED = (Condition.RESTORED, Condition.RESTORED_AHEAD)
-#: Conditions in which the database is not promoted. They stand in ``node.joined_system`` until a copy replaces them.
+#: Conditions in which the database is not promoted. They are stored in ``node.joined_system`` until a copy replaces the
+#: data.
 UNPROVEN = (*RESTORED, Condition.LOST)
 ROWS_LOST = Finding(
     "database_lost",

@@ -62,8 +62,8 @@ _SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
 
 
 @dataclass(frozen=True)
-class Census:
-    """What is remembered of the database.
+class DatabaseRecord:
+    """The details of the database that are stored outside of it, to detect its replacement.
 
     :param tables_with_rows: the quoted names of the shared tables that had rows.
     """
@@ -73,27 +73,27 @@ class Census:
     tables_with_rows: tuple[str, ...] = ()
 
 
-class Continuity:
-    """Ties a replicator process to one database. The next database gets a new process."""
+class DatabaseContinuity:
+    """Detects that the database was replaced or restored. A replaced database needs a new replicator process."""
 
     def __init__(self) -> None:
-        self.replaced = False  #: the database has changed under this process
+        self.replaced = False  #: the database was replaced while this process was running
         self._condition = Condition.SOUND
         self._available = True
-        self._census: Census | None = None  # None until the database is known
-        self._stored: Census | None = None
+        self._census: DatabaseRecord | None = None  # None until the database is known
+        self._stored: DatabaseRecord | None = None
         self._waiting_since: float | None = None
         self._trouble = Trouble(log, "The census of the database is stored again")
 
     @property
     def condition(self) -> Condition:
-        """The last known condition. Reading it never waits."""
+        """The last known condition of the database. Reading it never blocks."""
         return self._condition if self._available else Condition.UNAVAILABLE
 
     def connect(self, dsn: str, name: str) -> Connection:
         """Open a session.
 
-        :raises DatabaseFailure: that is refused, or the database is not the known one.
+        :raises DatabaseFailure: the login is refused, or the database is not the known one.
         """
         try:
             connection = connect(dsn, name, quiet=True)
@@ -101,16 +101,16 @@ class Continuity:
             self._available = False
             raise
         try:
-            self._require_same(connection)
+            self._require_same_database(connection)
         except Exception:
             connection.close()
             raise
         self._available = True
         return connection
 
-    def _require_same(self, connection: Connection) -> None:
+    def _require_same_database(self, connection: Connection) -> None:
         census = self._census
-        if census is not None and identity.fingerprint(connection) != census.fingerprint:
+        if census is not None and identity.read_fingerprint(connection) != census.fingerprint:
             self.replaced = True
             self._available = False
             raise DatabaseFailure(
@@ -122,28 +122,29 @@ class Continuity:
     def inspect(self, setup: ReplicatorConfig) -> None:
         """Mark and reset a database that was replaced. Call this before anything can promote it.
 
-        :raises DatabaseFailure: it does not answer, or is still being restored.
+        :raises DatabaseFailure: the database does not answer, or is still being restored.
         """
         if self._census is not None:
             return
-        self._stored = _load(setup)
+        self._stored = _load_record(setup)
         with self.connect(setup.dsn, "hsmx_cluster agent") as connection:
-            census = self._stored or Census(setup.node_id, identity.recorded_fingerprint(connection))
-            if census.fingerprint not in ("", identity.fingerprint(connection)):
+            census = self._stored or DatabaseRecord(setup.node_id, identity.read_recorded_fingerprint(connection))
+            if census.fingerprint not in ("", identity.read_fingerprint(connection)):
                 self._available = False
-                if obstacle := _unfinished_restore(connection, setup):
-                    commit_mode.set_standby_name(connection, "")  # or its commits would wait for the peer for ever
+                if obstacle := _detect_unfinished_restore(connection, setup):
+                    # Otherwise its commits would wait for the peer forever.
+                    commit_mode.set_standby_name(connection, "")
                     raise obstacle
-                _adopt(connection, setup, census)
+                _adopt_replaced_database(connection, setup, census)
                 self._available = True
             if schema.installed(connection):
                 self.bind(connection, setup)
 
     def bind(self, connection: Connection, setup: ReplicatorConfig) -> None:
-        """Accept only this database from now on. It has the cluster's schema."""
-        self._condition = _stored_condition(connection)
+        """Accept only this database from now on. It must have the cluster's schema."""
+        self._condition = _read_stored_condition(connection)
         tables_with_rows = self._stored.tables_with_rows if self._stored else ()
-        self._store(setup, Census(setup.node_id, identity.fingerprint(connection), tables_with_rows))
+        self._store(setup, DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), tables_with_rows))
 
     def release(self) -> None:
         """Forget the database, because this gateway leaves its cluster."""
@@ -153,25 +154,25 @@ class Continuity:
     # -- periodic work ------------------------------------------------------------------------------------------
 
     def poll(self, connection: Connection) -> Condition:
-        """Return the present condition, which the end of a copy changes."""
+        """Return the database's current condition, which changes when a copy ends."""
         self._available = not self.replaced
         if self._condition is not Condition.SOUND:
-            self._condition = _stored_condition(connection)
+            self._condition = _read_stored_condition(connection)
         return self.condition
 
-    def take_census(self, connection: Connection, setup: ReplicatorConfig) -> None:
-        """Remember which shared tables have rows. Incomplete data does not overwrite what is remembered."""
-        self._require_same(connection)
+    def record_nonempty_tables(self, connection: Connection, setup: ReplicatorConfig) -> None:
+        """Record which shared tables have rows. Incomplete data does not overwrite the record."""
+        self._require_same_database(connection)
         if self._census is None:
             return
         names = [sql.Identifier(table.schema, table.table).as_string(connection) for table in setup.scope.shared()]
         with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
             connection.execute("SET LOCAL lock_timeout = '5ms'")
-            tables_with_rows = row_counts.tables_with_rows(connection, names)
-            if _stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
+            tables_with_rows = row_counts.find_nonempty_tables(connection, names)
+            if _read_stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
                 self._store(setup, replace(self._census, tables_with_rows=tables_with_rows))
 
-    def _store(self, setup: ReplicatorConfig, census: Census) -> None:
+    def _store(self, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
         self._census = census
         if census == self._stored or not setup.state_dir:
             return
@@ -185,7 +186,7 @@ class Continuity:
 
     # -- the ways out -------------------------------------------------------------------------------------------
 
-    def continue_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
+    def accept_restore_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
         """On the active gateway: accept a restored database once the peer has had its time to take over."""
         if self._condition not in RESTORED:
             return
@@ -194,18 +195,18 @@ class Continuity:
             self._waiting_since = now
         if now - self._waiting_since < TAKEOVER_TIMEOUT_S or self.poll(connection) not in RESTORED:
             return
-        if _is_copying(connection):  # its rows are in the archive by now
+        if _is_copying(connection):  # the rows have been archived by now
             return
         log.warning("The other gateway has not taken over. This gateway continues with its restored database")
         Sequences(connection, setup.scope).move(connection)
         self._record_joined_system(connection, setup.peer.system if setup.peer else "")
 
-    def end_wait(self) -> None:
-        """This gateway is no longer active."""
+    def cancel_takeover_wait(self) -> None:
+        """Stop waiting for the peer's takeover, because this gateway is no longer active."""
         self._waiting_since = None
 
     def prepare_to_follow(self, connection: Connection, peer_system: str) -> None:
-        """Have a database that may be ahead compared rather than copied, so that its own writes are quarantined."""
+        """Request a resync instead of a copy if this database may be ahead, so that its own writes are quarantined."""
         if self._condition is Condition.RESTORED_AHEAD:
             self._record_joined_system(connection, peer_system)
 
@@ -225,7 +226,8 @@ def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) ->
     joined = fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node")
     if joined in (None, peer_system, *UNPROVEN) or _is_copying(own):
         return
-    if set(own.execute(_INCARNATIONS)).isdisjoint(peer.execute(_INCARNATIONS)):  # it is another cluster's database
+    # The database belongs to another cluster.
+    if set(own.execute(_INCARNATIONS)).isdisjoint(peer.execute(_INCARNATIONS)):
         return
     log.info("The other gateway's database has been replaced. Rows that it lacks go to quarantine")
     subscriptions.forget_subscriptions(own)
@@ -234,12 +236,12 @@ def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) ->
         own.execute(_SET_JOINED, (peer_system,))
 
 
-def _load(setup: ReplicatorConfig) -> Census | None:
-    """Return this node's stored census."""
+def _load_record(setup: ReplicatorConfig) -> DatabaseRecord | None:
+    """Return the stored record of this node's database."""
     if not setup.state_dir:
         return None
     try:
-        census = values.read(Census, json.loads(Path(setup.state_dir, CENSUS_FILE).read_bytes()))
+        census = values.read(DatabaseRecord, json.loads(Path(setup.state_dir, CENSUS_FILE).read_bytes()))
     except FileNotFoundError:
         return None
     except (OSError, ValueError) as error:
@@ -248,15 +250,15 @@ def _load(setup: ReplicatorConfig) -> Census | None:
     return census if census.node_id == setup.node_id else None
 
 
-def _unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> DatabaseFailure | None:
-    """Return why the database is still being filled. The cluster's objects would make a restore fail."""
+def _detect_unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> DatabaseFailure | None:
+    """Return evidence that a restore is still running. Creating the cluster's objects would make it fail."""
     if pid := fetch_one(connection, _RESTORING):
         return DatabaseFailure(
             Sentence("The database has been replaced, and session %(pid)s may still be restoring it.", pid=str(pid)),
             Sentence("Wait for the restore to finish, or end that session."),
         )
     shares_tables = any(setup.scope.shared()) or any(pattern.kind != "local" for pattern in setup.scope.patterns)
-    if shares_tables and not any(table_checks.present_scope(connection, setup.scope).shared()):
+    if shares_tables and not any(table_checks.restrict_to_existing(connection, setup.scope).shared()):
         return DatabaseFailure(
             Sentence("The database has been replaced, and has none of the shared tables."),
             Sentence("Run the firmware's migration (for example: flask db upgrade)."),
@@ -264,37 +266,41 @@ def _unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> Data
     return None
 
 
-def _adopt(connection: Connection, setup: ReplicatorConfig, census: Census) -> None:
-    """Record a replaced database and its condition, and drop what referred to the former one. Can be repeated."""
+def _adopt_replaced_database(connection: Connection, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
+    """Record a replaced database and its condition, and drop what referred to the former database. Idempotent."""
     condition = _assess_condition(connection, setup, census)
     log.warning("The database is not the one that this gateway had. Its condition: %s", condition)
     with connection.transaction():
-        if not schema.node_id(connection):  # restored without rows, the schema does not know its own version
+        if not schema.read_node_id(connection):  # a schema that was restored without rows has no version record
             schema.remove(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
-        identity.renew(connection)
-        write_fence.revoke(connection)
+        identity.renew_identity(connection)
+        write_fence.revoke_lease(connection)
         connection.execute(_VOID_POSITIONS)
         connection.execute(_SET_JOINED, (condition.value if setup.peer else None,))
     subscriptions.forget_subscriptions(connection)
     subscriptions.drop_all_slots(connection)
 
 
-def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: Census) -> Condition:
-    if schema.node_id(connection) != setup.node_id or _is_copying(connection):
+def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: DatabaseRecord) -> Condition:
+    if schema.read_node_id(connection) != setup.node_id or _is_copying(connection):
         return Condition.LOST
-    owner_rights.install(connection)  # the dump may be an older version's
-    if emptied := set(census.tables_with_rows) - set(row_counts.tables_with_rows(connection, census.tables_with_rows)):
+    owner_rights.install(connection)  # the dump may come from an older version
+    if emptied := set(census.tables_with_rows) - set(
+        row_counts.find_nonempty_tables(connection, census.tables_with_rows)
+    ):
         log.error("These shared tables have lost their rows: %s", ", ".join(sorted(emptied)))
         return Condition.LOST
-    if (earlier := _stored_condition(connection)) is not Condition.SOUND:
+    if (earlier := _read_stored_condition(connection)) is not Condition.SOUND:
         return earlier
     # The upgrade has kept the subscriptions of a passive gateway, and the commit mode of an active one.
-    peer_had_all = subscriptions.streams(connection) or commit_mode.configured_standby_name(connection)
+    peer_had_all = subscriptions.read_subscription_states(connection) or commit_mode.read_configured_standby_name(
+        connection
+    )
     return Condition.RESTORED if peer_had_all else Condition.RESTORED_AHEAD
 
 
-def _stored_condition(connection: Connection) -> Condition:
+def _read_stored_condition(connection: Connection) -> Condition:
     joined = fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node")
     return Condition(joined) if joined in UNPROVEN else Condition.SOUND
 

@@ -11,7 +11,7 @@ from weakref import WeakSet
 import psycopg
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
 from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
 from . import commit_mode, subscriptions, write_fence
@@ -24,7 +24,7 @@ POLL_INTERVAL_S = 0.001
 #: Timeout for a terminated apply worker or session to exit, s.
 TERMINATE_TIMEOUT_S = 1.0
 
-#: A position before every other one.
+#: The lowest possible WAL position.
 ZERO_LSN = "0/0"
 # A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
 # A term that ended before it was settled leaves its subscriptions. If nothing was applied since, the peer
@@ -49,8 +49,8 @@ _DISABLE = b"""DO $$ DECLARE name text; BEGIN
         WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
     LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
 END $$"""
-#: Our apply workers that are in a transaction. (Their name in ``pg_stat_activity`` depends on PostgreSQL's version, and
-#: what it says of transactions on a setting.)
+#: Selects the cluster's apply workers that are in a transaction. (``pg_stat_activity`` is unsuitable: their name there
+#: depends on the PostgreSQL version, and its transaction data on a setting.)
 _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid
 JOIN pg_database d ON d.oid = s.subdbid
 WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
@@ -100,7 +100,7 @@ def promote(
     :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
         only transactions since the initial copy.
     """
-    with failures(Sentence("The database cannot be made writable")):
+    with translate_errors(Sentence("The database cannot be made writable")):
         [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
         if copying:
             raise DatabaseFailure(
@@ -116,7 +116,7 @@ def promote(
             finding = FINDINGS[joined]
             raise DatabaseFailure(finding.text, finding.remedy)
         if following:
-            end_following(connection)
+            terminate_resync_sessions(connection)
         reported = {
             **(known or {}),
             **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
@@ -124,7 +124,7 @@ def promote(
         connection.execute(_DISABLE)
         # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
         # would cost 10 ms, or 1 s if the peer is frozen.
-        end_sessions(connection, _APPLYING)
+        terminate_sessions(connection, _APPLYING)
         applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
         main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
@@ -137,7 +137,7 @@ def promote(
                 sequences.move(connection)
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
-        write_fence.grant(connection, term, until_s)
+        write_fence.grant_lease(connection, term, until_s)
         return Fork(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
@@ -147,13 +147,13 @@ def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]
 
 
 def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
-    """After a promotion: let the fork slots begin where this term began, and forget the subscriptions.
+    """After a promotion: advance the fork slots to the start of this term, and drop the subscriptions.
 
     Until then a rejoin must not begin. Idempotent.
 
     :return: False if this gateway was not promoted yet: with the subscriptions their positions would be forgotten.
     """
-    with failures(Sentence("The database cannot complete the failover")):
+    with translate_errors(Sentence("The database cannot complete the failover")):
         if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
             return False
         own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
@@ -162,30 +162,30 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
                 # The promotion was not flushed, and slots cannot advance past the flushed position.
                 connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
             subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
-        if subscriptions.streams(connection):
-            subscriptions.forget_incomplete(connection)
+        if subscriptions.read_subscription_states(connection):
+            subscriptions.forget_unsynced_tables(connection)
         subscriptions.forget_subscriptions(connection)
         return True
 
 
-def warm_up(connection: Connection, sequences: Sequences) -> None:
+def warm_up_promotion(connection: Connection, sequences: Sequences) -> None:
     """Prepare a promotion's statements and keep the sequences ahead. Runs every second on the promoting connection."""
-    with failures(Sentence("The database cannot be prepared for a failover")):
+    with translate_errors(Sentence("The database cannot be prepared for a failover")):
         for statement in (_OBSTACLES, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
-        sequences.keep_ahead(connection)
+        sequences.advance_ahead_of_peer(connection)
         if connection not in _warm:  # EXPLAIN plans these writes without executing them
             _warm.add(connection)
             connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
             connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
 
 
-def end_following(connection: Connection) -> None:
+def terminate_resync_sessions(connection: Connection) -> None:
     """Terminate the sessions of an initial copy, a rejoin or a check. They change rows and subscriptions."""
-    end_sessions(connection, _FOLLOWING)
+    terminate_sessions(connection, _FOLLOWING)
 
 
-def end_sessions(connection: Connection, sessions: bytes) -> None:
+def terminate_sessions(connection: Connection, sessions: bytes) -> None:
     """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
     deadline = time.monotonic() + TERMINATE_TIMEOUT_S
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
@@ -198,14 +198,14 @@ def end_sessions(connection: Connection, sessions: bytes) -> None:
 
 
 def demote(connection: Connection, timeout_s: float) -> bool:
-    """Do :func:`end_writes`, and then let no commit wait any more."""
-    orderly = end_writes(connection, timeout_s)
-    with failures(Sentence("The database cannot be made read-only")):
+    """Fence writes with :func:`fence_writes`, and then turn off synchronous commits."""
+    orderly = fence_writes(connection, timeout_s)
+    with translate_errors(Sentence("The database cannot be made read-only")):
         commit_mode.set_standby_name(connection, "")
     return orderly
 
 
-def end_writes(connection: Connection, timeout_s: float) -> bool:
+def fence_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
 
     Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name may be cleared only
@@ -213,10 +213,10 @@ def end_writes(connection: Connection, timeout_s: float) -> bool:
 
     :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
     """
-    with failures(Sentence("The database cannot be made read-only")):
-        write_fence.revoke(connection)
+    with translate_errors(Sentence("The database cannot be made read-only")):
+        write_fence.revoke_lease(connection)
         orderly = _wait_for_writers(connection, timeout_s)
-        if not orderly and commit_mode.configured_standby_name(connection):
+        if not orderly and commit_mode.read_configured_standby_name(connection):
             with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
                 commit_mode.set_standby_name(connection, NOBODY)
         deadline = time.monotonic() + TERMINATE_TIMEOUT_S
@@ -235,8 +235,8 @@ def drain_writes(connection: Connection, timeout_s: float) -> bool:
 
     If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
     """
-    with failures(Sentence("The database cannot be made read-only")):
-        write_fence.revoke(connection)
+    with translate_errors(Sentence("The database cannot be made read-only")):
+        write_fence.revoke_lease(connection)
         orderly = _wait_for_writers(connection, timeout_s)
         if not orderly:
             demote(connection, 0)
@@ -244,13 +244,13 @@ def drain_writes(connection: Connection, timeout_s: float) -> bool:
 
 
 def warm_up_handover(connection: Connection) -> None:
-    """Keep prepared the queries that a handover runs while writes are refused. Runs with each renewal."""
+    """Keep the handover's queries prepared, to shorten its write pause. Runs with each lease renewal."""
     for statement in (_WRITERS, _CONFIRMED):
         connection.execute(statement, prepare=True)
 
 
 def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
-    """Wait until the peer has everything that was written here; False if not in that time.
+    """Wait until the peer has confirmed all local writes; return False on timeout.
 
     :param bulk_slot: also wait until the peer has applied this stream.
     """
@@ -258,14 +258,14 @@ def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, b
     # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + timeout_s
-    while not _has_passed(connection, position, slot, bulk_slot):
+    while not _has_peer_reached(connection, position, slot, bulk_slot):
         if time.monotonic() > deadline:
             return False
         time.sleep(POLL_INTERVAL_S)
     return True
 
 
-def _has_passed(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
+def _has_peer_reached(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
     rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
     confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
     applying = {name for name, _, applied_lsn in rows if applied_lsn > position}

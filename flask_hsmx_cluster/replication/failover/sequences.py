@@ -22,14 +22,14 @@ from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable
 from ..postgres.connections import Connection
 from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
-from ..postgres.row_sql import listed
+from ..postgres.row_sql import join_with_commas
 from ..scope.scope import Scope
 
 #: Numbers skipped, so that those of lost or quarantined rows are not reused.
 SAFETY_MARGIN: Final = 1000
 #: Numbers skipped if another session has locked a table.
 LOCKED_TABLE_MARGIN: Final = 100_000
-#: At most one in this many remaining numbers is skipped: if the rows show the last number, and if they do not.
+#: At most 1/N of the remaining numbers is skipped. N if the rows reveal the last number, and N if they do not.
 _ONE_IN_VISIBLE = 1000
 _ONE_IN_HIDDEN = 50
 #: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
@@ -93,12 +93,12 @@ SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p
 
 
 @dataclass(frozen=True)
-class Numbering:
-    """How a sequence counts.
+class SequenceNumbering:
+    """The range and direction of a sequence.
 
     :param least: with ``most``, the numbers that both the sequence and its columns allow.
     :param visible: indexes show the last number that is in use.
-    :param all_shared: no row of this gateway's own has one of its numbers.
+    :param all_shared: no local row uses this sequence.
     """
 
     start: int
@@ -111,12 +111,12 @@ class Numbering:
 
     @property
     def end(self) -> int:
-        """The number towards which it counts."""
+        """The limit towards which the sequence counts."""
         return self.most if self.step > 0 else self.least
 
     @property
     def slack(self) -> int:
-        """By how much the position that the peer knows may lag. The margin covers it."""
+        """How far the position known to the peer may lag. The safety margin covers this lag."""
         plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
         return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
@@ -130,7 +130,7 @@ class Numbering:
         """
         before = self.start - self.step
         if self.cycles:
-            return self._cycling_target(own, reported[-1] if reported else before if used is None else used)
+            return self._compute_cycling_target(own, reported[-1] if reported else before if used is None else used)
         known = [number for number in (*reported, used, own if leap else None) if number is not None]
         last = (max if self.step > 0 else min)(known, default=before)
         sure = self.visible and not leap
@@ -141,19 +141,19 @@ class Numbering:
             LOCKED_TABLE_MARGIN if leap else SAFETY_MARGIN, left // (_ONE_IN_VISIBLE if sure else _ONE_IN_HIDDEN)
         )
         ahead = -1 if own is None else (own - last) // self.step
-        # The peer has restarted a sequence whose numbers are scarce.
+        # The peer has restarted a sequence with a small range.
         restarted = bool(reported) and self.all_shared and margin < SAFETY_MARGIN and ahead > 2 * margin
         if ahead * 2 >= margin and not restarted:
             return None
         target = max(self.least, min(self.most, last + margin * self.step))
         return None if target == own else target
 
-    def _cycling_target(self, own: int | None, last: int) -> int | None:
+    def _compute_cycling_target(self, own: int | None, last: int) -> int | None:
         """Return the target of a cycling sequence."""
         first = self.least if self.step > 0 else self.most
         size = (self.end - first) // self.step + 1
         margin = min(SAFETY_MARGIN, size // _ONE_IN_HIDDEN)
-        farthest = margin if self.all_shared else size // 2  # this gateway may draw for rows of its own
+        farthest = margin if self.all_shared else size // 2  # this gateway may use the sequence for its local rows
         if own is not None and margin <= (own - last) // self.step % size <= farthest:
             return None
         return first + ((last - first) // self.step + margin) % size * self.step
@@ -161,9 +161,9 @@ class Numbering:
 
 @dataclass(frozen=True)
 class _Column:
-    """A column that a sequence feeds.
+    """A column whose values come from a sequence.
 
-    :param most: the largest number that fits; None if it holds something that is made of the number.
+    :param most: the largest number that fits; None if it holds a value derived from the number.
     """
 
     table: Name
@@ -175,11 +175,11 @@ class _Column:
 
 @dataclass(frozen=True)
 class _Sequence:
-    """One sequence of shared data."""
+    """A sequence that is used by shared tables."""
 
     oid: int
     name: Name
-    numbering: Numbering
+    numbering: SequenceNumbering
     columns: tuple[_Column, ...]
 
     @property
@@ -187,11 +187,17 @@ class _Sequence:
         return ".".join(self.name)
 
     def position(self) -> sql.Composed:
-        """Return SQL for the last number that it has issued. After a restart, that is not its ``last_value``."""
+        """Return SQL for the last number that the sequence has issued.
+
+        After a restart, that is not its ``last_value``.
+        """
         return sql.SQL(_POSITION).format(sql.Identifier(*self.name), step=self.numbering.step)
 
-    def last_in(self, column: _Column) -> sql.Composed:
-        """Return SQL for the last of its numbers that a column holds. The very last is left out: it may be a mark."""
+    def build_last_used_sql(self, column: _Column) -> sql.Composed:
+        """Return SQL for the last number of the sequence in a column.
+
+        The sequence's limit is ignored: it may be a sentinel.
+        """
         numbering = self.numbering
         return sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5})").format(
             sql.SQL("max" if numbering.step > 0 else "min"),
@@ -204,8 +210,8 @@ class _Sequence:
 
 
 @dataclass(frozen=True)
-class _Reading:
-    """A statement that selects an array of the sequences' last values, and then arrays of the numbers in their columns.
+class _PositionQuery:
+    """A query for the sequences' last values, and for the last numbers in their columns.
 
     :param sequences: for each of those numbers, its sequence.
     """
@@ -224,40 +230,43 @@ class Sequences:
         self._scope = scope
         self._rows = _read_catalog(connection)
         self._all = list(_shared_sequences(self._rows, scope))
-        self._readings: dict[tuple[int, ...] | None, _Reading] = {}
+        self._readings: dict[tuple[int, ...] | None, _PositionQuery] = {}
         self._report = b""
 
     @property
     def all_visible(self) -> bool:
-        """Whether the rows alone show how far each sequence has come."""
+        """Whether the position of every sequence can be derived from the rows alone."""
         return all(sequence.numbering.visible for sequence in self._all)
 
     def refreshed(self, connection: Connection) -> Sequences:
-        """Return them as they are now: a migration may have made, renamed or dropped some, or their columns."""
+        """Return the current sequences: a migration may have created, renamed or dropped sequences or their columns."""
         return self if self._rows == _read_catalog(connection) else Sequences(connection, self._scope)
 
     def publish_positions(self, connection: Connection) -> None:
         """On the active gateway: write the positions that have changed, for the peer."""
         if self._all:
-            self._report = self._report or self._compose_report(connection)
-            with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
+            self._report = self._report or self._build_report_query(connection)
+            with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
                 connection.execute(self._report, prepare=True)
 
-    def keep_ahead(self, connection: Connection) -> int:
-        """On the passive gateway, every second: move what is not far enough ahead; return how many were moved."""
-        with contextlib.suppress(LockNotAvailable), _without_waiting(connection):
+    def advance_ahead_of_peer(self, connection: Connection) -> int:
+        """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
+        with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
             return self._move(connection)
         return 0
 
     def move(self, connection: Connection) -> int:
-        """Advance the sequences at a promotion. If another session has locked a table, all sequences leap instead."""
+        """Advance the sequences at a promotion.
+
+        If a table is locked, skip a large fixed range in all sequences instead.
+        """
         try:
-            return self._move_or_leap(connection)
-        except (ProgrammingError, InternalError):  # one is gone since they were looked up, or rights have changed
-            return Sequences(connection, self._scope)._move_or_leap(connection)
+            return self._advance_with_fallback(connection)
+        except (ProgrammingError, InternalError):  # a sequence was dropped since the lookup, or privileges have changed
+            return Sequences(connection, self._scope)._advance_with_fallback(connection)
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
-        """Yield the statements that put the trigger on the tables whose rows hide their numbers, and on no others."""
+        """Yield the statements that install the position trigger only on tables whose rows do not reveal the position."""
         hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
         mentioned = {
             (oid, sequence.oid)
@@ -280,13 +289,13 @@ class Sequences:
                     yield sql.SQL(
                         "CREATE OR REPLACE TRIGGER {} AFTER INSERT OR UPDATE ON {} "
                         "EXECUTE FUNCTION hsmx_cluster.tell_sequences({})"
-                    ).format(trigger, relation.identifier, listed(map(sql.Literal, given)))
+                    ).format(trigger, relation.identifier, join_with_commas(map(sql.Literal, given)))
         for name, _ in present.values():
             yield sql.SQL("DROP TRIGGER {} ON {}").format(trigger, sql.SQL(name))
 
-    def _move_or_leap(self, connection: Connection) -> int:
+    def _advance_with_fallback(self, connection: Connection) -> int:
         try:
-            with _without_waiting(connection):
+            with _nonblocking_transaction(connection):
                 return self._move(connection)
         except LockNotAvailable:
             with connection.transaction():
@@ -300,7 +309,7 @@ class Sequences:
             reported[name].append(value)
         unreported = None if leap else tuple(sequence.oid for sequence in self._all if not reported[sequence.label])
         if unreported not in self._readings:
-            self._readings[unreported] = self._compose_reading(connection, unreported)
+            self._readings[unreported] = self._build_position_query(connection, unreported)
         reading = self._readings[unreported]
         own, *by_role = connection.execute(reading.statement, prepare=True).fetchall()[0]
         used: dict[int, list[int]] = defaultdict(list)
@@ -316,21 +325,23 @@ class Sequences:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
         return len(targets)
 
-    def _compose_report(self, connection: Connection) -> bytes:
-        """Return a statement in which the sequences' owners read them: a view may have taken a name meanwhile."""
+    def _build_report_query(self, connection: Connection) -> bytes:
+        """Return a query that reads the sequences with their owners' rights: a view may have replaced a sequence."""
         unread = {sequence.oid: sequence for sequence in self._all}
         labels: list[str] = []
         arrays = []
         for role, oids in owner_rights.group_by_reader(connection, unread).items():
             of_role = [unread.pop(oid) for oid in sorted(oids)]
-            arrays.append(owner_rights.read_numbers(connection, role, (sequence.position() for sequence in of_role)))
+            arrays.append(
+                owner_rights.build_integer_array_sql(connection, role, (sequence.position() for sequence in of_role))
+            )
             labels += (sequence.label for sequence in of_role)
         arrays.append(_last_values_sql(unread.values()))
         labels += (sequence.label for sequence in unread.values())
         return sql.SQL(_REPORT).format(labels, sql.SQL(" || ").join(arrays)).as_bytes(connection)
 
-    def _compose_reading(self, connection: Connection, unreported: Collection[int] | None) -> _Reading:
-        """Return a statement in which the tables' owners read them: the planner evaluates parts of index expressions.
+    def _build_position_query(self, connection: Connection, unreported: Collection[int] | None) -> _PositionQuery:
+        """Return a query that reads the tables with their owners' rights: the planner evaluates index expressions.
 
         :param unreported: the sequences whose columns are read even without an index. None: no column is read.
         """
@@ -346,22 +357,24 @@ class Sequences:
             connection, (column.table_oid for _, column in columns)
         ).items():
             of_role = [(sequence, column) for sequence, column in columns if column.table_oid in tables]
-            numbers = (sequence.last_in(column) for sequence, column in of_role)
-            arrays.append(owner_rights.read_numbers(connection, role, numbers))
+            numbers = (sequence.build_last_used_sql(column) for sequence, column in of_role)
+            arrays.append(owner_rights.build_integer_array_sql(connection, role, numbers))
             sequences += (sequence for sequence, _ in of_role)
-        return _Reading(sql.SQL("SELECT {}").format(listed(arrays)).as_bytes(connection), tuple(sequences))
+        return _PositionQuery(
+            sql.SQL("SELECT {}").format(join_with_commas(arrays)).as_bytes(connection), tuple(sequences)
+        )
 
 
 @contextlib.contextmanager
-def _without_waiting(connection: Connection) -> Iterator[None]:
-    """A transaction that waits for no other session."""
+def _nonblocking_transaction(connection: Connection) -> Iterator[None]:
+    """Open a transaction that does not wait for other sessions' locks."""
     with connection.transaction():
         connection.execute(b"SET LOCAL lock_timeout = '5ms'")
         yield
 
 
 def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:
-    values = listed(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in sequences)
+    values = join_with_commas(sql.SQL("pg_sequence_last_value({}::oid)").format(sequence.oid) for sequence in sequences)
     return sql.SQL("ARRAY[{}]::int8[]").format(values)
 
 
@@ -388,7 +401,7 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Seque
         yield _Sequence(
             oid,
             (schema, name),
-            Numbering(
+            SequenceNumbering(
                 start,
                 step,
                 max([least, *(-limit - 1 for limit in fits)]),

@@ -15,8 +15,8 @@ from psycopg.errors import ObjectInUse
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import replica_identity, search_path
-from ..postgres.catalog import Name, SharedTable, shared_tables
-from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one, table
+from ..postgres.catalog import Name, SharedTable, read_shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, fetch_one, table, translate_errors
 from ..postgres.names import (
     APPLY_ROLE,
     PUBLICATION,
@@ -29,13 +29,13 @@ from ..postgres.names import (
     SUBSCRIPTION_BULK,
     slot_name,
 )
-from ..postgres.row_sql import identifiers
+from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
-from ..prepare.access import give_to_apply_role
+from ..prepare.access import transfer_to_apply_role
 from ..scope.scope import Scope, TableScope
 from ..storage import event_triggers, long_values, publication_checks
-from ..storage.schema import let_owners_read
-from ..storage.schema import peer_id as recorded_peer_id
+from ..storage.schema import grant_read_to_owners
+from ..storage.schema import read_peer_id as recorded_peer_id
 from .sequences import Sequences
 
 log = logging.getLogger(__name__)
@@ -70,7 +70,7 @@ INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cl
 JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = 0 WHERE followed.here <> excluded.here
 """
-#: See ``distrust`` in :mod:`..storage.event_triggers`.
+#: This SQL corresponds to the function ``distrust`` in :mod:`..storage.event_triggers`.
 _DISTRUSTED = b"""
 SELECT part::text FROM unnest(%s::oid[]) AS root, hsmx_cluster.tree(root) AS part
 WHERE NOT has_table_privilege(%s, part, 'SELECT')
@@ -114,7 +114,7 @@ MAX_BACKOFF_S = 900.0
 
 
 @dataclass(frozen=True)
-class Stream:
+class SubscriptionState:
     """The state of one subscription on the passive gateway.
 
     :param origin_lsn: end of the publisher's last transaction that is applied and durable here.
@@ -147,45 +147,45 @@ def publish(connection: Connection, scope: Scope) -> None:
     some = [entry for entry in shared if entry.kind == "shared" and entry.rows]
     bulk = [entry for entry in shared if entry.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
-    with failures(Sentence("The shared tables cannot be published")), connection.transaction():
-        for statement in pending_statements(connection, scope):
+    with translate_errors(Sentence("The shared tables cannot be published")), connection.transaction():
+        for statement in list_pending_statements(connection, scope):
             connection.execute(statement)
         publication_checks.mark_gaps(connection)
         # A row written while the publications are missing would block the slot permanently.
         unpublish(connection)
-        _create(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
-        _create(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
-        _create(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
-        publication_checks.record(connection)
+        _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
+        _create_publication(connection, PUBLICATION_ROWS, [*map(_published_tables_sql, some)], _WITHOUT_TRUNCATE)
+        _create_publication(connection, PUBLICATION_BULK, [*map(_published_tables_sql, bulk)], _ALL)
+        publication_checks.record_publications(connection)
         event_triggers.record_local_columns(connection, scope)
-        let_owners_read(connection)
+        grant_read_to_owners(connection)
     _drop_incomplete_slots(connection)
 
 
 def _drop_incomplete_slots(connection: Connection) -> None:
     """Drop the slots of publications that were altered. A peer of any version resyncs after a lost slot."""
-    with failures(Sentence("A replication slot cannot be dropped")):
-        if not (gaps := publication_checks.publications_with_gaps(connection)):
+    with translate_errors(Sentence("A replication slot cannot be dropped")):
+        if not (gaps := publication_checks.find_publications_with_gaps(connection)):
             return
         log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
         for subscription, publications in PUBLICATIONS_OF.items():
             if set(publications) & set(gaps):
-                _drop_slot(connection, slot_of(subscription, recorded_peer_id(connection)))
+                _drop_slot(connection, get_slot_name(subscription, recorded_peer_id(connection)))
         publication_checks.clear_gaps(connection)
 
 
-def pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
+def list_pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the statements that the shared tables still need to be replicated."""
-    tables = [table for table in table_checks.tables_of(connection, scope) if table.logged]
+    tables = [table for table in table_checks.describe_scope_tables(connection, scope) if table.logged]
     return [
-        *replica_identity.correction_statements(connection, tables),
-        *search_path.pin_statements(connection, tables),
-        *long_values.trigger_statements(connection, tables),
+        *replica_identity.build_correction_statements(connection, tables),
+        *search_path.build_pin_statements(connection, tables),
+        *long_values.build_trigger_statements(connection, tables),
         *Sequences(connection, scope).changes(connection, tables),
     ]
 
 
-def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
+def _create_publication(connection: Connection, name: str, parts: Sequence[sql.Composed], publish: str) -> None:
     statement = sql.SQL("CREATE PUBLICATION {} {} {} WITH (publish = {}, publish_via_partition_root = true)").format(
         sql.Identifier(name),
         sql.SQL("FOR TABLE" if parts else ""),
@@ -196,13 +196,13 @@ def _create(connection: Connection, name: str, parts: Sequence[sql.Composed], pu
 
 
 def _published_tables_sql(scope: TableScope) -> sql.Composed:
-    columns = sql.SQL(" ({})").format(identifiers(scope.columns))
+    columns = sql.SQL(" ({})").format(join_identifiers(scope.columns))
     return sql.Composed(
         [
-            sql.SQL("ONLY "),  # a table that inherits from it has a scope of its own
+            sql.SQL("ONLY "),  # an inheriting table has its own scope
             table(scope.schema, scope.table),
             columns if scope.columns else sql.SQL(""),
-            # The condition is the developer's, who could run any SQL in this database anyway.
+            # The row filter comes from the host's developer, who can run any SQL in this database anyway.
             sql.SQL(f" WHERE ({scope.rows})" if scope.rows else ""),
         ]
     )
@@ -214,46 +214,46 @@ def unpublish(connection: Connection) -> None:
         connection.execute(sql.SQL("DROP PUBLICATION IF EXISTS {}").format(sql.Identifier(name)))
 
 
-def has_bulk(scope: Scope) -> bool:
+def has_bulk_tables(scope: Scope) -> bool:
     """Return whether the scope needs the bulk subscription."""
     return any(table.kind == "bulk" for table in (*scope.tables, *scope.patterns))
 
 
-def subscriptions(scope: Scope) -> tuple[str, ...]:
+def list_subscription_names(scope: Scope) -> tuple[str, ...]:
     """Return the names of the subscriptions that this scope needs."""
-    return (SUBSCRIPTION, SUBSCRIPTION_BULK) if has_bulk(scope) else (SUBSCRIPTION,)
+    return (SUBSCRIPTION, SUBSCRIPTION_BULK) if has_bulk_tables(scope) else (SUBSCRIPTION,)
 
 
-def slot_of(subscription: str, consumer: str) -> str:
-    """Return the slot from which a gateway's subscription reads, on the other gateway."""
+def get_slot_name(subscription: str, consumer: str) -> str:
+    """Return the name of the slot on the peer from which a gateway's subscription reads."""
     return slot_name(consumer, bulk=subscription == SUBSCRIPTION_BULK)
 
 
 # Slots -------------------------------------------------------------------------------------------------------------
 
 
-def make_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+def create_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
     """Create the peer's slots. This waits for all open write transactions: never call it during promotion."""
-    with failures(Sentence("A replication slot cannot be created")):
-        for subscription in subscriptions(scope):
-            slot = slot_of(subscription, peer_id)
+    with translate_errors(Sentence("A replication slot cannot be created")):
+        for subscription in list_subscription_names(scope):
+            slot = get_slot_name(subscription, peer_id)
             if not fetch_one(connection, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = %s", slot):
                 connection.execute("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", (slot,))
 
 
-def make_first_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
+def create_initial_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
     """Create the slots for a peer that shares no data yet. Later, a missing slot must show that changes were lost."""
     if not fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node"):
-        make_slots(connection, scope, peer_id)
+        create_slots(connection, scope, peer_id)
 
 
-def lost(connection: Connection, slot: str) -> bool:
+def is_slot_lost(connection: Connection, slot: str) -> bool:
     """Return whether a slot is missing or unusable."""
     row = connection.execute(_SLOT_USABLE, (slot,)).fetchone()
     return row is None or not row[0]
 
 
-def remake_slot(connection: Connection, slot: str) -> None:
+def recreate_slot(connection: Connection, slot: str) -> None:
     """Recreate a slot at the current WAL position, discarding its backlog."""
     connection.execute(
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s", (slot,)
@@ -266,10 +266,10 @@ def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> No
 
     No change is lost, since all data came from the peer.
     """
-    with failures(Sentence("A lost replication slot cannot be replaced")):
-        for slot in (slot_of(name, peer_id) for name in subscriptions(scope)):
-            if lost(connection, slot):
-                remake_slot(connection, slot)
+    with translate_errors(Sentence("A lost replication slot cannot be replaced")):
+        for slot in (get_slot_name(name, peer_id) for name in list_subscription_names(scope)):
+            if is_slot_lost(connection, slot):
+                recreate_slot(connection, slot)
 
 
 def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str = "") -> None:
@@ -285,7 +285,7 @@ def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str 
                          pg_current_wal_flush_lsn()) AS target FROM pg_replication_slots) AS slot
             WHERE slot_name = ANY(%s) AND NOT active AND confirmed_flush_lsn < target
             AND (target < pg_current_wal_flush_lsn() OR mod(pg_current_wal_flush_lsn() - '0/0', 8192) <> 0)""",
-        (upto, [slot_of(name, peer_id) for name in subscriptions(scope)]),
+        (upto, [get_slot_name(name, peer_id) for name in list_subscription_names(scope)]),
         prepare=True,
     )
 
@@ -295,7 +295,7 @@ def drop_all_slots(connection: Connection) -> None:
 
     :raises DatabaseFailure: a reader does not exit or keeps reconnecting.
     """
-    with failures(Sentence("A replication slot cannot be dropped")):
+    with translate_errors(Sentence("A replication slot cannot be dropped")):
         for (name,) in connection.execute(
             "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() AND slot_name ~ '^hsmx_'"
         ).fetchall():
@@ -332,8 +332,11 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
     """
     # From PostgreSQL 16 on rows are applied with the rights of each table's owner, unless told otherwise.
     as_owner = ", run_as_owner = true" if connection.info.server_version >= 160000 else ""
-    with failures(Sentence("The subscription to the other gateway cannot be created")), connection.transaction():
-        for name in subscriptions(scope):
+    with (
+        translate_errors(Sentence("The subscription to the other gateway cannot be created")),
+        connection.transaction(),
+    ):
+        for name in list_subscription_names(scope):
             connection.execute(
                 sql.SQL(
                     "CREATE SUBSCRIPTION {} CONNECTION {} PUBLICATION {} WITH (create_slot = false, slot_name = {}, "
@@ -343,13 +346,13 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
                 ).format(
                     sql.Identifier(name),
                     sql.Literal(conninfo),
-                    identifiers(PUBLICATIONS_OF[name]),
-                    sql.Identifier(slot_of(name, own_id)),
+                    join_identifiers(PUBLICATIONS_OF[name]),
+                    sql.Identifier(get_slot_name(name, own_id)),
                     sql.Literal(enabled),
                     sql.Literal("on" if name == SUBSCRIPTION else "off"),
                 )
             )
-            give_to_apply_role(connection, name)
+            transfer_to_apply_role(connection, name)
 
 
 def advance_origin(connection: Connection, subscription: str, position: str) -> None:
@@ -367,9 +370,9 @@ def advance_origin(connection: Connection, subscription: str, position: str) -> 
 
 
 def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
-    """Set the subscriptions' connection string. Return those that changed; their workers reconnect."""
+    """Set the subscriptions' connection string, and return the changed subscriptions. Their workers reconnect."""
     changed = []
-    with failures(Sentence("The subscription cannot be switched to another link")):
+    with translate_errors(Sentence("The subscription cannot be switched to another link")):
         for name, present in connection.execute(
             b"""SELECT subname, subconninfo FROM pg_subscription WHERE subname = ANY(%s)
                 AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())""",
@@ -383,7 +386,7 @@ def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
     return changed
 
 
-def streams(connection: Connection) -> list[Stream]:
+def read_subscription_states(connection: Connection) -> list[SubscriptionState]:
     """Return the state of the existing subscriptions."""
     rows = connection.execute(
         b"""SELECT s.subname, s.subenabled, w.pid, pg_replication_origin_progress('pg_' || s.oid, true)::text,
@@ -399,7 +402,7 @@ def streams(connection: Connection) -> list[Stream]:
         prepare=True,
     ).fetchall()
     return [
-        Stream(
+        SubscriptionState(
             name,
             enabled,
             pid,
@@ -416,10 +419,10 @@ def streams(connection: Connection) -> list[Stream]:
 
 def _is_slot_of(subscription: str, slot: str) -> bool:
     consumer = slot.removeprefix("hsmx_")
-    return slot == slot_of(subscription, consumer)
+    return slot == get_slot_name(subscription, consumer)
 
 
-def subscribed_tables(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
+def read_subscribed_tables(connection: Connection, subscription: str) -> dict[tuple[str, str], bool]:
     """Return the tables that a subscription follows, and for each whether PostgreSQL has copied its rows."""
     rows = connection.execute(
         b"""SELECT n.nspname::text, c.relname::text, r.srsubstate IN ('s', 'r')
@@ -433,13 +436,13 @@ def subscribed_tables(connection: Connection, subscription: str) -> dict[tuple[s
 
 def disable(connection: Connection) -> None:
     """Disable the cluster's subscriptions."""
-    with failures(Sentence("A subscription cannot be disabled")):
-        for stream in streams(connection):
+    with translate_errors(Sentence("A subscription cannot be disabled")):
+        for stream in read_subscription_states(connection):
             connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
 
 
 def pause(connection: Connection) -> None:
-    """Disable the subscriptions until a rejoin, and record that no promotion did so."""
+    """Disable the subscriptions until a rejoin, and record that this was not a promotion."""
     connection.execute(_RECORD_PAUSED.encode())
     disable(connection)
 
@@ -454,8 +457,8 @@ def forget_subscriptions(connection: Connection) -> None:
 
     One transaction is used, because a subscription left without a slot can be neither enabled nor recreated.
     """
-    with failures(Sentence("A subscription cannot be dropped")), connection.transaction():
-        for stream in streams(connection):
+    with translate_errors(Sentence("A subscription cannot be dropped")), connection.transaction():
+        for stream in read_subscription_states(connection):
             name = sql.Identifier(stream.name)
             for statement in (
                 "ALTER SUBSCRIPTION {} DISABLE",
@@ -468,7 +471,7 @@ def forget_subscriptions(connection: Connection) -> None:
 # Followed tables ---------------------------------------------------------------------------------------------------
 
 
-def record_followed(own: Connection, published: Iterable[SharedTable]) -> None:
+def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> None:
     """Record the oids of tables that are in sync on both gateways, apart from replication lag.
 
     Subscriptions match tables by name, but a migration may recreate a table. Rows written to it before it is published
@@ -481,44 +484,44 @@ def record_followed(own: Connection, published: Iterable[SharedTable]) -> None:
 
 
 def grant_apply_reads(own: Connection, tables: Iterable[int]) -> None:
-    """Let the apply role read these tables again, because they are in sync or are being replaced by it."""
+    """Grant the apply role read access to tables that are in sync again, or that it is replacing."""
     for (name,) in own.execute(_DISTRUSTED, (list(tables), APPLY_ROLE)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
 
 
-def forget_incomplete(own: Connection) -> None:
-    """On promotion, forget the tables that are not subscribed or not completely copied."""
+def forget_unsynced_tables(own: Connection) -> None:
+    """On promotion, drop the sync records of tables that are not subscribed or not completely copied."""
     own.execute(_FORGET_INCOMPLETE.encode())
 
 
-def mark_recreated(own: Connection, published: Iterable[SharedTable]) -> list[str]:
+def mark_recreated_tables(own: Connection, published: Iterable[SharedTable]) -> list[str]:
     """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
     return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _as_name_arrays(published))]
 
 
-def never_followed_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
-    """Return the tables that neither gateway has followed under their current oids. Either may lack rows."""
+def list_never_synced_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
+    """Return the tables that neither gateway has replicated under their current oids. Either may lack rows."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
     now = set(own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(published)))
     return frozenset((schema, name) for schema, name, _, _ in now - known)
 
 
-def uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
+def list_uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
     """On the passive gateway, return the tables whose rows are still to be copied."""
     return set(own.execute(_UNCOPIED.encode(), _as_name_arrays(published)))
 
 
-def record_replicated(active: Connection) -> None:
+def record_replicated_tables(active: Connection) -> None:
     """Record that the peer has the rows of every published table, before a migration makes its oids unknown."""
     active.execute(_RECORD_REPLICATED, (SCHEMA,))
 
 
-def never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
+def list_never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
     """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
     followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
     followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
-    present = own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(shared_tables(peer, PUBLICATIONS).values()))
+    present = own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(read_shared_tables(peer, PUBLICATIONS).values()))
     return [(schema, name) for schema, name, local_oid, _ in present if local_oid not in followed]
 
 
@@ -544,11 +547,11 @@ class LauncherWatchdog:
         self._idle: set[tuple[str, int]] = set()
         self._since = 0.0
 
-    def observe(self, connection: Connection, streams: Sequence[Stream], at: float) -> None:
+    def observe(self, connection: Connection, streams: Sequence[SubscriptionState], at: float) -> None:
         """Restart the launcher if needed. Call about once a second; ``at`` is monotonic time."""
         if connection.info.server_version >= SHARED_START_TIMES_VERSION:
             return
-        # A rising error count shows that workers are being started.
+        # A rising error count shows that the launcher is starting workers.
         idle = {(stream.name, stream.error_count) for stream in streams if stream.enabled and stream.worker_pid is None}
         if not idle & self._idle:
             self._since = max(self._since, at)
@@ -567,7 +570,7 @@ class LauncherWatchdog:
 
 
 @dataclass
-class _Position:
+class _StreamPosition:
     """A stream's position, and its error count on reaching it."""
 
     lsn: str
@@ -576,7 +579,7 @@ class _Position:
     pause_s: float = BACKOFF_S
 
 
-class ApplyStalls:
+class ApplyStallDetector:
     """Detects apply workers that keep failing at the same change. Does no I/O.
 
     Some valid changes cannot be applied, such as a TRUNCATE that cascades to a table of another stream. A resync then
@@ -584,21 +587,21 @@ class ApplyStalls:
     """
 
     def __init__(self) -> None:
-        self._positions: dict[str, _Position] = {}
+        self._positions: dict[str, _StreamPosition] = {}
         self._due: dict[str, int] = {}
 
-    def observe(self, streams: Iterable[Stream], now: float) -> bool:
+    def observe(self, streams: Iterable[SubscriptionState], now: float) -> bool:
         """Return whether a stream needs a resync. Call about once a second; ``now`` is boot time."""
         self._due = {}
         for stream in streams:
             at = self._positions.get(stream.name)
             if at is None or at.lsn != stream.origin_lsn or at.errors > stream.apply_errors:
-                self._positions[stream.name] = _Position(stream.origin_lsn, stream.apply_errors)
+                self._positions[stream.name] = _StreamPosition(stream.origin_lsn, stream.apply_errors)
             elif stream.enabled and stream.apply_errors - at.errors >= STALL_ERRORS and now >= at.not_before:
                 self._due[stream.name] = stream.apply_errors
         return bool(self._due)
 
-    def claim_due(self, now: float) -> frozenset[str]:
+    def claim_due_resyncs(self, now: float) -> frozenset[str]:
         """Return the streams that are due, and count that as an attempt."""
         due = self._due
         self._due = {}

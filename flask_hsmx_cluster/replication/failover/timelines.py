@@ -40,7 +40,7 @@ SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AN
 """
 
 
-def begin(connection: Connection) -> None:
+def record_start_lsn(connection: Connection) -> None:
     """Record the current LSN, once per server run."""
     connection.execute(_BEGIN, prepare=True)
 
@@ -52,7 +52,7 @@ def has_incarnation(connection: Connection) -> bool:
 
 def assign_incarnation(connection: Connection, node_id: str) -> None:
     """Give this server run a new incarnation number, and record its LSN."""
-    begin(connection)
+    record_start_lsn(connection)
     connection.execute(_NUMBER, (node_id, node_id))
     connection.execute(_NUMBER_STANDS)
 
@@ -98,7 +98,7 @@ def detect_older_former_active(own: Connection, position: str) -> str:
 
     :param position: its last LSN that the peer has applied.
     """
-    begin(own)
+    record_start_lsn(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
     if not has_incarnation(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
         return Sentence(
@@ -114,8 +114,8 @@ def record_position(own: Connection, active: Connection) -> None:
 
     Only call this after all checks have passed: it overwrites the earlier records on both gateways.
     """
-    begin(own)
-    own.execute(_IS_NOTED, prepare=True)  # first, or the new LSN would look like evidence of a rollback
+    record_start_lsn(own)
+    own.execute(_IS_NOTED, prepare=True)  # done first, or the new LSN would look like evidence of a rollback
     reached = fetch_one(own, "SELECT pg_current_wal_flush_lsn()::text")
     active.execute(_NOTE, (reached, reached), prepare=True)
 

@@ -18,16 +18,17 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ..postgres import owner_rights
 from ..postgres.catalog import Relation, SharedTable
-from ..postgres.connections import Connection, failures, table
+from ..postgres.connections import Connection, table, translate_errors
 from ..postgres.names import SEQUENCE_TRIGGER
 from ..prepare import table_checks
 from ..scope.scope import Scope
 from ..storage.schema import COMMIT_CHECK, SERVER_RUN_SQL
 
-#: The trigger on every guarded table.
+#: Name of the write fence's trigger on every shared table.
 TRIGGER = "hsmx_cluster_guard"
 
-# The sequences follow the row, under its lock: a renewal never undoes a revocation. Boot time may have begun again.
+# The lease sequences are updated under the lease row's lock, so a renewal never undoes a revocation. Boot time may have
+# restarted from 0.
 GRANT_LEASE_SQL = f"""
 WITH granted AS (
     INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
@@ -52,7 +53,7 @@ _THROTTLE = b"""
 SELECT setval('hsmx_cluster.brake_ms', %s), setval('hsmx_cluster.brake_until_cs', %s),
     setval('hsmx_cluster.unhindered', %s)
 FROM (SELECT FROM hsmx_cluster.lease FOR UPDATE) AS granted"""
-#: Tables that inherit from one that has no guard: a statement on that one fires no statement trigger of theirs.
+#: Selects tables that inherit from an unfenced table. A statement on the parent does not fire their statement triggers.
 _HEIRS = b"SELECT inhrelid FROM pg_inherits WHERE inhparent <> ALL(%s::oid[])"
 _CHECKS_COMMITS = b"""SELECT 1 FROM pg_trigger
 WHERE tgrelid = 'hsmx_cluster.commit_check'::regclass AND tgname = 'at_commit' AND tgenabled IN ('O', 'A')"""
@@ -67,30 +68,30 @@ JOIN pg_proc p ON p.oid = t.tgfoid
 WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND t.tgname <> %s"""
 
 
-def grant(connection: Connection, term: int, until_s: float) -> None:
-    """Let this gateway write shared data until that boot time, s."""
+def grant_lease(connection: Connection, term: int, until_s: float) -> None:
+    """Grant the write lease: this gateway may write shared data until the given boot time, s."""
     connection.execute(GRANT_LEASE_SQL, (term, int(until_s * 100)), prepare=True)
 
 
-def renew(connection: Connection, term: int, until_s: float) -> bool:
+def renew_lease(connection: Connection, term: int, until_s: float) -> bool:
     """Extend the lease of a term; False if there is none, for example because the server was restarted meanwhile."""
     return connection.execute(_RENEW, (int(until_s * 100), term), prepare=True).rowcount == 1
 
 
-def revoke(connection: Connection) -> None:
-    """End the lease at once; transactions that are under way are refused at their commit."""
+def revoke_lease(connection: Connection) -> None:
+    """Revoke the write lease immediately. Open transactions are refused at their commit."""
     connection.execute(_REVOKE, prepare=True)
 
 
-def throttle(connection: Connection, ms: int, until_s: float) -> None:
-    """Slow each transaction that writes shared data by that much, until that boot time, s; 0 ends throttling.
+def throttle_writes(connection: Connection, ms: int, until_s: float) -> None:
+    """Delay each transaction that writes shared data, until the given boot time, s. A delay of 0 ends throttling.
 
     Does nothing where no lease is granted.
     """
     connection.execute(_THROTTLE, (ms, int(until_s * 100) if ms else 0, int(not ms)), prepare=True)
 
 
-# As in pg_trigger.tgtype.
+# Bit flags as in pg_trigger.tgtype.
 _ROW = 1
 _BEFORE = 2
 _INSERT = 4
@@ -101,9 +102,9 @@ _TRUNCATE = 32
 
 @dataclass(frozen=True)
 class _Trigger:
-    """One trigger of the guard.
+    """One trigger of the write fence.
 
-    :param function: that it executes, of our schema.
+    :param function: the trigger function, in the cluster's schema.
     :param kind: what fires it, as in ``pg_trigger.tgtype``; 0: nothing does.
     :param columns: that an update must name, in their order; (): any.
     :param rows: condition of the shared rows, if each row is checked.
@@ -121,8 +122,8 @@ class _Trigger:
     def place(self) -> tuple[str, str, str]:
         return self.schema, self.table, self.name
 
-    def make(self) -> sql.Composed:
-        """Return the statement that makes it, in place of one of the same name."""
+    def build_create_sql(self) -> sql.Composed:
+        """Return the statement that creates or replaces the trigger."""
         update = sql.SQL("UPDATE")
         if self.columns:
             columns = sql.SQL(", ").join(map(sql.Identifier, self.columns))
@@ -142,30 +143,41 @@ class _Trigger:
             sql.Identifier("hsmx_cluster", self.function),
             sql.Literal(self.rows) if self.rows else sql.SQL(""),
         )
-        return owner_rights.row_trigger_sql(table(self.schema, self.table), creation) if self.kind & _ROW else creation
+        return (
+            owner_rights.build_row_trigger_sql(table(self.schema, self.table), creation)
+            if self.kind & _ROW
+            else creation
+        )
 
 
 def arm(connection: Connection, scope: Scope) -> None:
-    """Install the guard on every shared table, and remove it from all others.
+    """Install the write fence on every shared table, and remove it from all others.
 
     Correct triggers are not touched, so long readers of their tables block nothing.
 
-    :raises DatabaseFailure: a table is not ours to guard.
+    :raises DatabaseFailure: the fence cannot be installed on a table.
     """
-    with failures(Sentence("Write protection cannot be installed on the shared tables")), connection.transaction():
-        wanted = list(_required_triggers(connection, scope))
-        existing = {trigger.place: trigger for trigger in _existing_triggers(connection)}
-        _drop(connection, set(existing) - {trigger.place for trigger in wanted})
+    with (
+        translate_errors(Sentence("Write protection cannot be installed on the shared tables")),
+        connection.transaction(),
+    ):
+        wanted = list(_list_required_triggers(connection, scope))
+        existing = {trigger.place: trigger for trigger in _read_existing_triggers(connection)}
+        _drop_triggers(connection, set(existing) - {trigger.place for trigger in wanted})
         for trigger in wanted:
             if existing.get(trigger.place) != trigger:
-                connection.execute(trigger.make())
+                connection.execute(trigger.build_create_sql())
 
 
-def unprotected_tables(connection: Connection, scope: Scope) -> list[str]:
-    """Return the shared tables and partitions whose guard is missing or wrong."""
-    existing = set(_existing_triggers(connection))
+def list_unfenced_tables(connection: Connection, scope: Scope) -> list[str]:
+    """Return the shared tables and partitions whose write fence is missing or wrong."""
+    existing = set(_read_existing_triggers(connection))
     return sorted(
-        {f"{guard.schema}.{guard.table}" for guard in _required_triggers(connection, scope) if guard not in existing}
+        {
+            f"{guard.schema}.{guard.table}"
+            for guard in _list_required_triggers(connection, scope)
+            if guard not in existing
+        }
     )
 
 
@@ -180,33 +192,33 @@ def restore_commit_check(connection: Connection) -> bool:
 
 
 def disarm(connection: Connection) -> None:
-    """Remove the guard from every table."""
-    _drop(connection, {trigger.place for trigger in _existing_triggers(connection)})
+    """Remove the write fence from every table."""
+    _drop_triggers(connection, {trigger.place for trigger in _read_existing_triggers(connection)})
 
 
-def _existing_triggers(connection: Connection) -> Iterator[_Trigger]:
+def _read_existing_triggers(connection: Connection) -> Iterator[_Trigger]:
     found = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
     for schema, name, trigger, function, kind, columns, rows in found:
         yield _Trigger(schema, name, trigger, function, kind, tuple(sorted(columns)), rows)
 
 
-def _drop(connection: Connection, places: Iterable[tuple[str, str, str]]) -> None:
+def _drop_triggers(connection: Connection, places: Iterable[tuple[str, str, str]]) -> None:
     for schema, name, trigger in sorted(places):
         connection.execute(sql.SQL("DROP TRIGGER {} ON {}").format(sql.Identifier(trigger), table(schema, name)))
 
 
-def _required_triggers(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
-    tables = table_checks.tables_of(connection, scope)
+def _list_required_triggers(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
+    tables = table_checks.describe_scope_tables(connection, scope)
     guarded = [relation.oid for shared in tables for relation in shared.relations]
     heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
     for shared in tables:
         for relation in shared.relations:
-            yield from _table_triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
+            yield from _list_table_triggers(shared, relation, shared.rows or ("true" if shared.oid in heirs else ""))
         if shared.partitioned and not shared.rows:
-            yield from _partition_truncate_triggers(shared)
+            yield from _list_partition_truncate_triggers(shared)
 
 
-def _table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
+def _list_table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
     """Yield the triggers of a table, or one of its partitions.
 
     :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
@@ -224,7 +236,7 @@ def _table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Itera
         yield _Trigger(*place, f"{TRIGGER}_truncate_rows", "delete_rows", _BEFORE | _TRUNCATE)
 
 
-def _partition_truncate_triggers(shared: SharedTable) -> Iterator[_Trigger]:
+def _list_partition_truncate_triggers(shared: SharedTable) -> Iterator[_Trigger]:
     """Yield the triggers that refuse to truncate single partitions: PostgreSQL publishes only a whole TRUNCATE.
 
     The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.

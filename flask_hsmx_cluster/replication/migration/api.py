@@ -12,7 +12,7 @@ Step = Literal["begin", "renew", "close", "publish", "end"]
 
 
 class Outcome(TypedDict):
-    """What a migration has left in this gateway's database. ``revision`` is Alembic's; "" without one."""
+    """The state of this gateway's database after a migration. ``revision`` is Alembic's; "" without one."""
 
     mode: Mode
     changed: bool
@@ -20,7 +20,10 @@ class Outcome(TypedDict):
 
 
 class StepResult(TypedDict):
-    """``mode`` is empty without a shared database. The steps from ``close`` on report the :class:`Outcome`."""
+    """The reply to a migration step.
+
+    ``mode`` is empty without a shared database. The steps from ``close`` on report the :class:`Outcome`.
+    """
 
     mode: Mode | Literal[""]
     changed: NotRequired[bool]

@@ -24,7 +24,7 @@ from ..api import STATUS, FollowStatus
 from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
 
-#: How long a refused failover is requested again, s. The restarted web app may need a while.
+#: How long a refused failover is retried, s. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
 #: How long the command waits for the resync, s. The resync goes on without it.
 RESYNC_TIMEOUT_S: Final = 600.0
@@ -72,11 +72,11 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     if outcome is None:
         reply = {"mode": "", "changed": None, "revision": None, "active": None}
         return Output(reply, "The migration has run. This gateway shares no database.")
-    return Output(outcome, _summarize(outcome))
+    return Output(outcome, _summarize_migration(outcome))
 
 
 class Migration:
-    """One run of the command. The agent gives it up unless it is renewed."""
+    """One run of ``flask cluster migrate``. The agent aborts the migration unless the command keeps renewing it."""
 
     def __init__(self, in_place: bool) -> None:
         self._in_place = in_place
@@ -95,7 +95,7 @@ class Migration:
         self._in_progress = True
         self._renewed_at = boot_time_s()
         try:
-            ticketed: _Account = {**account, "env": self._with_ticket(account["env"])}
+            ticketed: _Account = {**account, "env": self._build_ticket_environment(account["env"])}
             self._run(program, **ticketed)
             takes_over = self._send_step("close")["changed"] and plan["mode"] == "lead"
             if takes_over:
@@ -138,13 +138,13 @@ class Migration:
             "cause, run the command there with --in-place, and then here again."
         )
 
-    def _with_ticket(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """Mark the program's sessions twice, because an app may set either of libpq's parameters itself."""
+    def _build_ticket_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
+        """Return an environment with the migration ticket in two libpq parameters, because an app may override either."""
         options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
         return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
 
     def _renew(self) -> None:
-        """Renew the migration. Either agent, or the other gateway's web app, may be away for a moment."""
+        """Renew the migration's deadline. Either agent, or the peer's web app, may be briefly unavailable."""
         if not self._in_progress:
             return
         try:
@@ -171,7 +171,7 @@ class Migration:
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(RENEW_INTERVAL_S)
         finally:
-            _stop(process)
+            _stop_program(process)
         if process.returncode:
             raise RequestRefused(f"`{shlex.join(program)}` has failed with status {process.returncode}.")
 
@@ -225,9 +225,9 @@ def _split_command(text: str) -> list[str]:
 
 @contextmanager
 def _interruptible() -> Iterator[None]:
-    """Treat SIGTERM and a lost terminal like Ctrl-C, so that the other gateway's writes resume at once."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the peer's writes resume immediately."""
     former = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGTERM, signal.SIGHUP)}
-    if former[signal.SIGHUP] == signal.SIG_IGN:  # nohup
+    if former[signal.SIGHUP] == signal.SIG_IGN:  # the command runs under nohup
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         yield
@@ -236,7 +236,7 @@ def _interruptible() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _stop(process: subprocess.Popen[bytes]) -> None:
+def _stop_program(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     try:
         process.wait(STOP_TIMEOUT_S)
@@ -248,7 +248,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 def _wait_for_resync() -> None:
     """Wait until this gateway replicates again.
 
-    :raises RequestRefused: it keeps failing to.
+    :raises RequestRefused: the resync keeps failing.
     """
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
@@ -264,7 +264,7 @@ def _wait_for_resync() -> None:
     raise RequestRefused("The resync has not finished yet.", "It goes on. `hsmx-cluster status` shows the progress.")
 
 
-def _summarize(outcome: StepResult) -> str:
+def _summarize_migration(outcome: StepResult) -> str:
     if not outcome["changed"]:
         return "Nothing to migrate."
     if outcome["mode"] == "follow":

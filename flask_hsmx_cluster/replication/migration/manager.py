@@ -19,7 +19,7 @@ from . import api, peer_api, worker_api
 
 
 class MigrationManager(Manager):
-    """Keeps no state, so the agent may restart during a migration."""
+    """Coordinates a migration between both gateways. It keeps no state, so the agent may restart meanwhile."""
 
     def __init__(self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
         self._cluster = cluster
@@ -49,7 +49,7 @@ class MigrationManager(Manager):
             return {"mode": ""}
         mode = self._choose_mode(in_place)
         if mode == "lead":
-            self._lead(ticket)
+            self._begin_in_lead_mode(ticket)
         else:
             fork = self._fetch_fork_point() if mode == "follow" else None
             self._worker.send(worker_api.BeginMigration(ticket=ticket, mode=mode, fork=fork), worker_api.STEP_TIMEOUT_S)
@@ -67,7 +67,7 @@ class MigrationManager(Manager):
         follows = self._worker.send(GetReport())["follows"]
         return self._worker.send(worker_api.PlanMigration(follows=follows))["mode"]
 
-    def _lead(self, ticket: str) -> None:
+    def _begin_in_lead_mode(self, ticket: str) -> None:
         self._rpc.send(peer_api.PeerPauseWrites())
         try:
             self._worker.send(worker_api.BeginMigration(ticket=ticket, mode="lead"))
@@ -96,7 +96,7 @@ class MigrationManager(Manager):
         return outcome
 
     def _resume_peer(self, cut_off: bool) -> None:
-        with suppress(ClusterError):  # its pause expires
+        with suppress(ClusterError):  # the peer's write pause expires by itself
             self._rpc.send(peer_api.PeerResumeWrites(cut_off=cut_off))
 
     def _is_peer_paused(self, mode: Mode) -> bool:
@@ -130,15 +130,15 @@ class MigrationManager(Manager):
     # -- before a planned failover ----------------------------------------------------------------------------
 
     def prepare_handover(self) -> None:
-        """On the active gateway, before a planned failover: have the other one check for rows of manual migrations.
+        """On the active gateway, before a planned failover: have the peer check that it has all migrated rows.
 
-        :raises RequestRefused: it lacks some.
+        :raises RequestRefused: the peer lacks rows of a manual migration.
         """
         if not self._worker.shared:
             return
         try:
             self._worker.send(worker_api.ShareNewTables())
-        except ClusterError:  # a failover away from a failed database needs nothing of it
+        except ClusterError:  # a failover away from a failed database skips this check
             return
         with suppress(UnknownRequest):
             self._rpc.send(peer_api.PeerRequireMigratedRows())
@@ -148,5 +148,5 @@ class MigrationManager(Manager):
         try:
             self._worker.send(worker_api.RequireMigratedRows())
         except RequestRefused:
-            self._worker.send(StartChecks(passive=True))  # it starts the copy of new tables
+            self._worker.send(StartChecks(passive=True))  # this starts the copy of new tables
             raise

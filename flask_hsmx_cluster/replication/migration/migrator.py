@@ -25,7 +25,7 @@ from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
 from ..config import ReplicatorConfig
 from ..failover import promotion, subscriptions
 from ..peer_api import PeerForkPoint
-from ..postgres.catalog import Name, shared_tables
+from ..postgres.catalog import Name, read_shared_tables
 from ..postgres.connections import Connection, fetch_one, table
 from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
 from ..prepare import row_counts
@@ -47,7 +47,7 @@ CATCH_UP_TIMEOUT_S: Final = 6.0
 _PAUSE: Final = f"""SET LOCAL lock_timeout = '{WRITERS_TIMEOUT_S}s';
 CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
     EXECUTE FUNCTION hsmx_cluster.refuse_paused()""".encode()
-# Dropping it would wait for every reader, such as a backup.
+# Dropping the trigger would wait for every reader, such as a backup.
 _RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
 _PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
     EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed), hsmx_cluster.is_paused()"""
@@ -75,7 +75,7 @@ class Replicator(Protocol):
 
 
 class Migrator:
-    """Runs on the replicator's slow thread, so one step at a time.
+    """Carries out the database steps of a migration, one at a time on the replicator's slow thread.
 
     :param open_peer: connects to the other gateway's database.
     :param stop_following: ends a resync or a check that is under way.
@@ -101,14 +101,14 @@ class Migrator:
         return self._ticket is not None
 
     def load(self, connection: Connection) -> None:
-        """Take over what an earlier process has left. The command may still be there to renew it."""
+        """Load the migration state that an earlier process has left. The command may still be running."""
         [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
         deadline = boot_time_s() + RENEW_TIMEOUT_S
         self._migration_deadline = min(self._migration_deadline, deadline) if self.running else math.inf
         self._pause_deadline = min(self._pause_deadline, deadline) if paused else math.inf
 
     def expire(self, active: bool) -> None:
-        """Give up a migration or a pause that is no longer renewed. Call about once a second."""
+        """Abort a migration or a write pause that is no longer renewed. Call about once a second."""
         now = boot_time_s()
         if self._ticket is not None and now > self._migration_deadline:
             log.warning("The migration was given up, because its command has gone")
@@ -133,22 +133,22 @@ class Migrator:
                 Sentence("Upgrade the extension on both gateways first."),
             )
         if peer_state.running:
-            raise _already_running_error(peer_name)
+            raise _build_already_running_error(peer_name)
         is_behind = own_state.revision in peer_state.taken
         if request.follows and (peer_state.skipped or not is_behind):
             _refuse_if_any(self._find_obstacles())
             return {"mode": "lead"}
         if peer_state.skipped:
-            _refuse_if_any([migration_state.skipped_step_finding(peer_name, peer_state.skipped[0], active=True)])
+            _refuse_if_any([migration_state.build_skipped_step_finding(peer_name, peer_state.skipped[0], active=True)])
         if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
-            raise _missing_rows_error(name, peer_name)
+            raise _build_missing_rows_error(name, peer_name)
         return {"mode": "follow"}
 
     @handles(worker_api.BeginMigration)
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
         self.require_idle()
         if request.mode == "in_place" and self._pause_deadline < math.inf:
-            raise _already_running_error(self._gateway_names()[1])
+            raise _build_already_running_error(self._gateway_names()[1])
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._replicator.connection()
         self._stop_following(own)
@@ -157,36 +157,36 @@ class Migrator:
         )
         own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
         self.load(own)
-        promotion.end_sessions(own, _READERS)
+        promotion.terminate_sessions(own, _READERS)
         if request.mode == "in_place":
             subscriptions.drop_all_slots(own)
 
     def _quarantine_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
-        """Stop replicating, and save what only this gateway has before the migration changes it.
+        """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
 
         :return: False if a slot is lost. The resync then quarantines the rows that differ.
         """
         setup = self._replicator.setup
         with self._open_peer() as peer:
-            unreplicated = [name for name in subscriptions.never_shared_tables(own, peer) if _has_rows(own, name)]
+            unreplicated = [name for name in subscriptions.list_never_shared_tables(own, peer) if _has_rows(own, name)]
         if unreplicated:
             with own.transaction():
                 archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
         was_only_passive = subscriptions.was_only_passive(own)
         subscriptions.pause(own)
-        if was_only_passive or migration_state.is_unwritten(own):
+        if was_only_passive or migration_state.differs_only_by_migration(own):
             return True
         own_lsn = fetch_one(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         slots = [
             Slot(
-                subscriptions.slot_of(name, setup.peer_id),
+                subscriptions.get_slot_name(name, setup.peer_id),
                 subscriptions.PUBLICATIONS_OF[name],
                 fork["lsn"] if name == SUBSCRIPTION else fork["bulk_lsn"],
                 own_lsn,
             )
-            for name in subscriptions.subscriptions(setup.scope)
+            for name in subscriptions.list_subscription_names(setup.scope)
         ]
-        usable = [slot for slot in slots if not subscriptions.lost(own, slot.name)]
+        usable = [slot for slot in slots if not subscriptions.is_slot_lost(own, slot.name)]
         quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
         return usable == slots
 
@@ -202,7 +202,7 @@ class Migrator:
         own = self._replicator.connection()
         own.execute("UPDATE hsmx_cluster.migration SET closed = true")
         self.load(own)
-        promotion.end_sessions(own, _SESSIONS)
+        promotion.terminate_sessions(own, _SESSIONS)
         return self._read_outcome(own)
 
     @handles(worker_api.PublishMigration)
@@ -242,8 +242,8 @@ class Migrator:
         self.require_idle()
         own = self._replicator.connection()
         if self._pause_deadline < math.inf:
-            raise _already_running_error(self._gateway_names()[1])
-        self._require_caught_up()  # no write is refused for a gateway that lags
+            raise _build_already_running_error(self._gateway_names()[1])
+        self._require_caught_up()  # writes are not paused for a peer that lags
         try:
             with own.transaction():
                 own.execute(_PAUSE)
@@ -258,14 +258,14 @@ class Migrator:
         except RequestRefused:
             self.resume(cut_off=False)
             raise
-        subscriptions.record_replicated(own)
+        subscriptions.record_replicated_tables(own)
         self.renew_pause()
 
     def _require_caught_up(self) -> None:
         reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
             name, peer_name = self._gateway_names()
-            raise _missing_rows_error(peer_name, name)
+            raise _build_missing_rows_error(peer_name, name)
 
     @handles(worker_api.RenewPause)
     def renew_pause(self) -> None:
@@ -281,7 +281,7 @@ class Migrator:
         self.resume(request.cut_off)
 
     def resume(self, cut_off: bool) -> None:
-        """End a pause.
+        """End a write pause.
 
         :param cut_off: the other gateway's tables may be migrated, so it must get no further rows.
         """
@@ -307,12 +307,12 @@ class Migrator:
     def _find_obstacles(self) -> Iterator[Finding]:
         with self._open_peer() as peer:
             migration_state.exchange_steps(self._replicator.connection(), peer)
-            sent = shared_tables(peer, PUBLICATIONS)
+            sent = read_shared_tables(peer, PUBLICATIONS)
         self._replicator.share_present_tables()
         own = self._replicator.connection()
-        yield from migration_state.skipped_step_findings(own, self._gateway_names()[0])
+        yield from migration_state.check_skipped_steps(own, self._gateway_names()[0])
         shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
-        yield from map(checks.pending_copy_finding, sorted(subscriptions.uncopied_tables(own, shared)))
+        yield from map(checks.build_pending_copy_finding, sorted(subscriptions.list_uncopied_tables(own, shared)))
 
     def _read_own_state(self) -> MigrationState:
         own_state = migration_state.read_state(self._replicator.connection())
@@ -325,7 +325,7 @@ class Migrator:
 
     def require_idle(self) -> None:
         if self.running:
-            raise _already_running_error(self._gateway_names()[0])
+            raise _build_already_running_error(self._gateway_names()[0])
 
     def _require_ticket(self, ticket: str) -> None:
         if ticket != self._ticket:
@@ -335,16 +335,16 @@ class Migrator:
 
 
 def _has_rows(connection: Connection, name: Name) -> bool:
-    return bool(row_counts.tables_with_rows(connection, [table(*name).as_string(connection)]))
+    return bool(row_counts.find_nonempty_tables(connection, [table(*name).as_string(connection)]))
 
 
-def _already_running_error(name: str) -> RequestRefused:
+def _build_already_running_error(name: str) -> RequestRefused:
     return RequestRefused(
         Sentence("A migration is running on %(name)s.", name=name), Sentence("Wait for it to finish.")
     )
 
 
-def _missing_rows_error(passive: str, active: str) -> RequestRefused:
+def _build_missing_rows_error(passive: str, active: str) -> RequestRefused:
     return RequestRefused(
         Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
         Sentence("Nothing was changed. Try again when the database is replicated."),

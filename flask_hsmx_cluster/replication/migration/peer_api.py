@@ -10,18 +10,18 @@ TIMEOUT_S: Final = 4.0
 
 
 class PeerPauseWrites(PeerRequest[None], name="migration_pause", timeout_s=20.0, repeatable=False):
-    """To the active gateway. It waits for open transactions and for replication."""
+    """Ask the active gateway to pause writes. It waits for open transactions and for replication."""
 
 
 class PeerRenewPause(PeerRequest[None], name="migration_renew_pause", timeout_s=TIMEOUT_S):
-    """To the active gateway."""
+    """Ask the active gateway to extend the write pause."""
 
 
 class PeerResumeWrites(PeerRequest[None], name="migration_resume", timeout_s=TIMEOUT_S):
-    """To the active gateway."""
+    """Ask the active gateway to resume writes."""
 
     cut_off: bool = True  #: the sender's tables may be migrated, so it must get no further rows
 
 
 class PeerRequireMigratedRows(PeerRequest[None], name="migration_obstacles", timeout_s=TIMEOUT_S):
-    """To the passive gateway, before a planned failover."""
+    """Before a planned failover, ask the passive gateway to check that it has all migrated rows."""

@@ -9,7 +9,8 @@ from ..peer_api import PeerForkPoint
 from ..storage.migration_config import Mode
 from .api import Outcome
 
-#: The replicator may quarantine rows before a migration, and publishes every table after it, s.
+#: Timeout of a migration step, s. The replicator may quarantine rows before a migration, and publishes every table
+#: after it.
 STEP_TIMEOUT_S: Final = 60.0
 
 
@@ -27,14 +28,14 @@ class WithTicket(Arguments):
 class PlanMigration(WorkerRequest[ModeReply], name="migration_plan"):
     """On the passive gateway: choose the mode that keeps every row."""
 
-    follows: bool  #: it replicates from the active gateway
+    follows: bool  #: this gateway replicates from the active gateway
 
 
 class BeginMigration(WithTicket, WorkerRequest[None], name="migration_begin"):
     """Let the sessions with this ticket write shared rows."""
 
     mode: Mode
-    fork: PeerForkPoint | None = None  #: the active gateway's, if this one is to follow it
+    fork: PeerForkPoint | None = None  #: the active gateway's fork point, if this gateway is to follow it
 
 
 class RenewMigration(WithTicket, WorkerRequest[ModeReply], name="migration_renew", timeout_s=STEP_TIMEOUT_S):
@@ -46,7 +47,7 @@ class CloseMigration(WithTicket, WorkerRequest[Outcome], name="migration_close",
 
 
 class PublishMigration(WithTicket, WorkerRequest[Outcome], name="migration_publish", timeout_s=STEP_TIMEOUT_S):
-    """Share and guard the tables as they are now."""
+    """Publish and fence the tables as they are after the migration."""
 
 
 class EndMigration(WithTicket, WorkerRequest[Outcome], name="migration_end", timeout_s=STEP_TIMEOUT_S):
@@ -61,7 +62,7 @@ class PauseWrites(WorkerRequest[None], name="migration_pause"):
 
 
 class RenewPause(WorkerRequest[None], name="migration_renew_pause"):
-    """Extend the pause's deadline."""
+    """Extend the deadline of the write pause."""
 
 
 class ResumeWrites(WorkerRequest[None], name="migration_resume"):

@@ -17,7 +17,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError
-from ..scope.scope import Scope, TableScope, condition_columns
+from ..scope.scope import Scope, TableScope, parse_condition_columns
 from .connections import Connection
 
 _COLUMNS: Final = b"""
@@ -84,7 +84,7 @@ SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQ
     WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)
 FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'
 """
-#: An IN over a varchar, as PostgreSQL writes it after a dump was restored.
+#: Matches an IN condition on a varchar, as PostgreSQL rewrites it after a dump was restored.
 _ELEMENT: Final = re.compile(r"\(('(?:[^']|'')*'::character varying)\)::text")
 _RESTORED: Final = re.compile(rf"ARRAY\[(?:{_ELEMENT.pattern}(?:, )?)+\]")
 _PUBLISHED: Final = b"""
@@ -214,7 +214,7 @@ class Relation:
 
     @property
     def only(self) -> sql.Composed:
-        """SQL for its own rows: with those of its partitions, without those of tables that inherit from it."""
+        """SQL for the table's own rows: including its partitions, excluding tables that inherit from it."""
         return sql.SQL("{}" if self.partitioned else "ONLY {}").format(self.identifier)
 
 
@@ -247,16 +247,16 @@ class SharedTable(Relation):
         return tuple(name for name, column in self.every.items() if not column.generated and name not in self.columns)
 
     @cached_property
-    def filtered_by(self) -> tuple[str, ...]:
+    def filter_columns(self) -> tuple[str, ...]:
         """The columns that decide whether a row is shared."""
-        return condition_columns(self.wanted.declared.rows) if self.wanted.declared else ()
+        return parse_condition_columns(self.wanted.declared.rows) if self.wanted.declared else ()
 
     @cached_property
     def key_index(self) -> Index | None:
         """The index that identifies a row on both gateways; None if only the whole row does."""
         declared = set(self.wanted.declared.key if self.wanted.declared else ())
         return min(
-            filter(self._identifies, self.indexes),
+            filter(self._can_identify_rows, self.indexes),
             default=None,
             key=lambda index: (
                 not index.immediate,
@@ -274,8 +274,8 @@ class SharedTable(Relation):
         return self.key_index.columns if self.key_index else ()
 
     @property
-    def by_whole_row(self) -> bool:
-        """Whether it needs ``REPLICA IDENTITY FULL``. PostgreSQL rejects a deferrable key as the identity."""
+    def needs_full_identity(self) -> bool:
+        """Whether the table needs ``REPLICA IDENTITY FULL``. PostgreSQL rejects a deferrable key as the identity."""
         return self.key_index is None or not self.key_index.immediate
 
     @cached_property
@@ -291,8 +291,8 @@ class SharedTable(Relation):
         """Return the peer's column that corresponds to a local one."""
         return self.wanted.declared.swapped(column) if self.wanted.declared else column
 
-    def _identifies(self, index: Index) -> bool:
-        fits = set(self.filtered_by) <= set(index.columns) <= set(self.columns)
+    def _can_identify_rows(self, index: Index) -> bool:
+        fits = set(self.filter_columns) <= set(index.columns) <= set(self.columns)
         return (
             fits
             and index.plain
@@ -301,8 +301,8 @@ class SharedTable(Relation):
         )
 
 
-def describe(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, SharedTable]:
-    """Return tables by their names. Those that do not exist are left out."""
+def describe_tables(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, SharedTable]:
+    """Read table descriptions from the catalog, by name. Missing tables are omitted."""
     indexes: dict[int, list[Index]] = defaultdict(list)
     checks: dict[int, dict[str, bool]] = defaultdict(dict)
     trees: dict[int, list[Relation]] = defaultdict(list)
@@ -314,7 +314,7 @@ def describe(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, 
         for oid, key, *properties in connection.execute(_INDEXES, (oids,)):
             indexes[oid].append(Index(tuple(key), *properties))
         for oid, definition, steady in connection.execute(_CHECKS, (oids,)):
-            checks[oid][_RESTORED.sub(_as_first_written, definition)] = steady
+            checks[oid][_RESTORED.sub(_normalize_constraint, definition)] = steady
         for place, schema, name, oid, partitioned, logged, identity in relations:
             relation = Relation(schema, name, oid, partitioned, logged, identity, tuple(indexes[oid]), checks[oid])
             trees[place - 1].append(relation)
@@ -327,7 +327,7 @@ def describe(connection: Connection, wanted: Sequence[TableSpec]) -> dict[Name, 
     }
 
 
-def published_tables(
+def read_published_tables(
     connection: Connection, publications: Iterable[str], scope: Scope | None = None
 ) -> list[TableSpec]:
     """Return what a database publishes, the cluster's own tables included."""
@@ -340,22 +340,22 @@ def published_tables(
     ]
 
 
-def shared_tables(
+def read_shared_tables(
     publisher: Connection, publications: Iterable[str], scope: Scope | None = None
 ) -> dict[Name, SharedTable]:
     """Return the tables of these publications.
 
     :param scope: says which columns are mirrored.
     """
-    return describe(publisher, published_tables(publisher, publications, scope))
+    return describe_tables(publisher, read_published_tables(publisher, publications, scope))
 
 
-def describe_counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
+def describe_local_counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
     """Describe the local counterparts of the peer's tables.
 
     :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
     """
-    local_tables = describe(own, [replace(table.wanted, columns=table.columns) for table in tables])
+    local_tables = describe_tables(own, [replace(table.wanted, columns=table.columns) for table in tables])
     remedy = Sentence("Install the same firmware on both gateways. Migrate the passive gateway first.")
     for remote in tables:
         local_table = local_tables.get((remote.schema, remote.name))
@@ -388,7 +388,7 @@ def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, di
     return columns_by_table
 
 
-def _as_first_written(array: re.Match[str]) -> str:
+def _normalize_constraint(array: re.Match[str]) -> str:
     return f"(ARRAY[{', '.join(_ELEMENT.findall(array[0]))}])::text[]"
 
 

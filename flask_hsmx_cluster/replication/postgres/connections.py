@@ -88,11 +88,11 @@ SESSION_OPTIONS = (
     # Override the host's other defaults. Row security must raise an error instead of hiding rows.
     r"-c default_transaction_isolation=read\ committed -c default_transaction_read_only=off -c row_security=off "
     "-c standard_conforming_strings=on -c quote_all_identifiers=off -c array_nulls=on -c xmloption=content "
-    # With these, both servers write every value as the same text.
+    # These settings make both servers format every value identically.
     "-c TimeZone=UTC -c DateStyle=ISO,MDY -c IntervalStyle=postgres -c extra_float_digits=1 -c bytea_output=hex "
     "-c xmlbinary=base64 -c lc_monetary=C"
 )
-#: Advancing a slot would log three lines each time.
+#: Suppresses the three log lines of each slot advance.
 QUIET_OPTIONS = " -c log_min_messages=fatal"
 #: Connection parameters that quickly detect a peer that has lost power.
 FAST_KEEPALIVES: dict[str, Any] = {
@@ -128,7 +128,7 @@ def describe_apply_error(reason: str, table: str) -> str:
     return printable_only(text).strip()
 
 
-def remedy_for(failure: str) -> str:
+def find_apply_remedy(failure: str) -> str:
     """Return the remedy for an apply error; "" if it is unknown."""
     return next((remedy for pattern, remedy in _APPLY_REMEDIES.items() if re.search(pattern, failure)), "")
 
@@ -138,13 +138,13 @@ def is_conflict(failure: str) -> bool:
     return bool(re.match(_CONFLICT, failure))
 
 
-def table_in_context(context: str) -> str:
+def parse_context_table(context: str) -> str:
     """Return the table that an error's context names; "" if none."""
     match = _CONTEXT_TABLE.search(context)
     return match[1] or match[2] if match else ""
 
 
-def last_apply_error(log: str) -> str:
+def find_last_apply_error(log: str) -> str:
     """Return the last failure of a replication worker in a server log.
 
     The log also contains user data, so parsing is a single pass whatever the content.
@@ -160,7 +160,7 @@ def last_apply_error(log: str) -> str:
             else:
                 part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
-            table = table_in_context(line) or table
+            table = parse_context_table(line) or table
             last_error = describe_apply_error(reason, table) if _APPLY_CONTEXT in line else last_error
         elif (ended := _WORKER_EXIT.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
             last_error = describe_apply_error(reason, table)
@@ -183,7 +183,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
     :raises DatabaseFailure: it does not answer within :data:`CONNECT_TIMEOUT_S`, or refuses the login. Or an
         ordinary role has created the cluster's schema.
     """
-    with failures(Sentence("PostgreSQL cannot be reached")):
+    with translate_errors(Sentence("PostgreSQL cannot be reached")):
         connection = psycopg.connect(
             dsn,
             autocommit=True,
@@ -202,7 +202,7 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
 
 
 def _refuse_foreign_schema(connection: Connection) -> None:
-    """Keep a superuser's session from the views and functions that an ordinary role has put in the cluster's place."""
+    """Refuse the session if an ordinary role owns the cluster's schema, whose code would then run as superuser."""
     if connection.info.parameter_status("is_superuser") == "on" and (owner := fetch_one(connection, _FOREIGN_OWNER)):
         raise DatabaseFailure(
             Sentence("The schema hsmx_cluster belongs to the role %(role)s, not to the cluster.", role=owner),
@@ -211,24 +211,25 @@ def _refuse_foreign_schema(connection: Connection) -> None:
 
 
 @contextmanager
-def failures(what: str) -> Iterator[None]:
+def translate_errors(what: str) -> Iterator[None]:
     """Convert driver errors to :class:`DatabaseFailure`, without leaking passwords from connection strings."""
     try:
         yield
     except psycopg.OperationalError as error:
         line = _first_line(error)
         remedy = Sentence("Check that PostgreSQL is running, and check its log.")
-        if f'password authentication failed for user "{AGENT_ROLE}"' in line:  # power cut during a password change
+        # Possible after a power cut during a password change.
+        if f'password authentication failed for user "{AGENT_ROLE}"' in line:
             remedy = Sentence("Run `flask cluster database prepare` as root.")
         raise DatabaseFailure(
-            _format_failure(what, line) if error.sqlstate else _connection_error(what, line), remedy
+            _format_failure(what, line) if error.sqlstate else _build_connection_error(what, line), remedy
         ) from None
     except psycopg.Error as error:
         line = describe_apply_error(
-            _first_line(error), table_in_context(error.diag.context or "") or error.diag.table_name or ""
+            _first_line(error), parse_context_table(error.diag.context or "") or error.diag.table_name or ""
         )
         raise DatabaseFailure(
-            _format_failure(what, line), remedy_for(line) or Sentence("Check the PostgreSQL log.")
+            _format_failure(what, line), find_apply_remedy(line) or Sentence("Check the PostgreSQL log.")
         ) from None
 
 
@@ -236,7 +237,7 @@ def _format_failure(what: str, detail: str) -> str:
     return Sentence("%(what)s. PostgreSQL reports: %(detail)s.", what=what, detail=detail.rstrip("."))
 
 
-def _connection_error(what: str, line: str) -> str:
+def _build_connection_error(what: str, line: str) -> str:
     """Replace the driver's message with its cause in words, or with the server's reason for refusing the login."""
     if refusal := line.partition("FATAL:")[2]:
         return _format_failure(what, refusal.strip())
@@ -256,7 +257,7 @@ def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
 
 
 def reload_configuration(connection: Connection) -> None:
-    with failures(Sentence("PostgreSQL cannot reload its configuration")):
+    with translate_errors(Sentence("PostgreSQL cannot reload its configuration")):
         connection.execute("SELECT pg_reload_conf()")
 
 
@@ -267,7 +268,7 @@ def table(schema: str, name: str) -> sql.Identifier:
 
 def _first_line(error: psycopg.Error) -> str:
     text = error.diag.message_primary or str(error)
-    if isinstance(error, psycopg.DataError):  # it quotes the value, in any wording and language
+    if isinstance(error, psycopg.DataError):  # the message quotes the value, in any wording and language
         text = _QUOTED.sub(REDACTED, text)
     return text.strip().partition("\n")[0][:300] or f"SQLSTATE {error.sqlstate}"
 
@@ -305,7 +306,7 @@ class Snapshot:
 
 
 @contextmanager
-def snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator[Snapshot]:
+def export_snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator[Snapshot]:
     """Export a snapshot of the active gateway, valid within the context.
 
     It comes from a temporary slot. Streaming later resumes from the permanent slot, which also has all changes after
@@ -351,7 +352,7 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     :raises DatabaseFailure: the server may not read it.
     :raises RequestRefused: it is larger than :data:`MAX_FILE_BYTES`.
     """
-    with failures(Sentence("PostgreSQL cannot read %(path)s", path=path)):
+    with translate_errors(Sentence("PostgreSQL cannot read %(path)s", path=path)):
         content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_FILE_BYTES + 1)
     if content is None:
         return None
@@ -383,7 +384,7 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
             Sentence("Check the file's content."),
         )
     program = shlex.join(["sh", "-euc", _WRITE, "sh", path, sha256(content).hexdigest()])
-    with failures(Sentence("PostgreSQL cannot write %(path)s", path=path)), connection.transaction():
+    with translate_errors(Sentence("PostgreSQL cannot write %(path)s", path=path)), connection.transaction():
         connection.execute("CREATE TEMPORARY TABLE hsmx_cluster_file (content bytea) ON COMMIT DROP")
         with connection.cursor() as cursor:
             with cursor.copy("COPY pg_temp.hsmx_cluster_file FROM STDIN") as copy:
@@ -405,16 +406,16 @@ def remove_file(connection: Connection, path: str) -> bool:
         return False
     # The program must consume its input, or PostgreSQL may get a broken pipe.
     program = shlex.join(["sh", "-euc", 'cat >/dev/null; rm -- "$1"', "sh", path])
-    with failures(Sentence("PostgreSQL cannot remove %(path)s", path=path)):
+    with translate_errors(Sentence("PostgreSQL cannot remove %(path)s", path=path)):
         connection.execute(sql.SQL("COPY (SELECT) TO PROGRAM {}").format(sql.Literal(program)))
     return True
 
 
-def data_file(connection: Connection, name: str) -> str:
+def resolve_data_file(connection: Connection, name: str) -> str:
     """Return the absolute path of a file that is named as in a setting: a relative name is in the data directory."""
     return posixpath.join(str(fetch_one(connection, "SHOW data_directory")), name)
 
 
 def file_exists(connection: Connection, name: str) -> bool:
-    """Return whether the server has a file, named as for :func:`data_file`."""
+    """Return whether the server has a file, named as for :func:`resolve_data_file`."""
     return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

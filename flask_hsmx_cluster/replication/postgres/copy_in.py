@@ -14,16 +14,16 @@ from psycopg.abc import Buffer
 
 from ..scope.scope import digest
 from .connections import Connection, fetch_one
-from .owner_rights import Owner
-from .row_sql import identifiers, listed
+from .owner_rights import OwnerSession
+from .row_sql import join_identifiers, join_with_commas
 
-#: Blocks in COPY's format, or rows.
+#: Input for COPY: blocks in its format, or rows.
 Data = Iterable[Buffer | tuple[object, ...]]
 #: Objects with a lower oid are built in.
 _FIRST_USER_OID: Final = 16384
 #: The parts of an expression that call no function, or name it as ``funcid``.
 _SIMPLE_NODES: Final = "VAR|CONST|FUNCEXPR|OPEXPR|SCALARARRAYOPEXPR|BOOLEXPR|NULLTEST|RELABELTYPE|SQLVALUEFUNCTION"
-#: Whether storing these columns runs only PostgreSQL's own code, and of that nothing that uses the caller's rights.
+#: Tests whether storing these columns runs only built-in code that does not use the caller's rights.
 #: A partitioned table never qualifies, because the lock does not keep a partition from being attached.
 _IS_PLAIN: Final = rf"""
 SELECT relkind = 'r' AND NOT relispartition
@@ -52,24 +52,27 @@ FROM pg_class c WHERE oid = %s::regclass
 _IS_OURS: Final = "SELECT pg_get_userbyid(relowner) = current_user FROM pg_class WHERE oid = to_regclass(%s)"
 
 
-def load(owner: Owner, table: sql.Identifier, columns: Sequence[str], data: Data, *, binary: bool = False) -> int:
+def load_rows(
+    owner: OwnerSession, table: sql.Identifier, columns: Sequence[str], data: Data, *, binary: bool = False
+) -> int:
     """Add rows to a table, and return their number. The session must be in the replica role.
 
     :param binary: the data has the binary format. The columns must then have built-in types.
     """
     connection = owner.connection
-    names = identifiers(columns)
-    connection.execute(sql.SQL("LOCK ONLY {} IN ROW EXCLUSIVE MODE").format(table))  # it stays as it is found
-    if _is_plain(connection, table, columns):
+    names = join_identifiers(columns)
+    # The lock keeps the table unchanged after the check.
+    connection.execute(sql.SQL("LOCK ONLY {} IN ROW EXCLUSIVE MODE").format(table))
+    if _runs_only_builtin_code(connection, table, columns):
         return _copy(connection, table, columns, data, binary)
 
     name = digest([table.as_string(connection), *columns])
     typed = _create_staging_table(connection, f"hsmx_typed_{name}", sql.SQL("SELECT {} FROM {}").format(names, table))
-    if _is_plain(connection, typed, columns):
+    if _runs_only_builtin_code(connection, typed, columns):
         staging = typed
         rows = sql.SQL("TABLE {}").format(typed)
     else:  # a row literal is parsed as COPY would do it, whatever casts the host has defined
-        texts = listed(sql.SQL("NULL::text AS {}").format(sql.Identifier(column)) for column in columns)
+        texts = join_with_commas(sql.SQL("NULL::text AS {}").format(sql.Identifier(column)) for column in columns)
         staging = _create_staging_table(connection, f"hsmx_text_{name}", sql.SQL("SELECT {}").format(texts))
         parsed = "SELECT (parsed).* FROM (SELECT ROW({})::pg_catalog.text::{} AS parsed FROM {} OFFSET 0) AS t"
         rows = sql.SQL(parsed).format(names, typed, staging)
@@ -88,14 +91,14 @@ def _create_staging_table(connection: Connection, name: str, shape: sql.Composed
     return table
 
 
-def _is_plain(connection: Connection, table: sql.Identifier, columns: Sequence[str]) -> bool:
+def _runs_only_builtin_code(connection: Connection, table: sql.Identifier, columns: Sequence[str]) -> bool:
     return bool(fetch_one(connection, _IS_PLAIN, list(columns), table.as_string(connection)))
 
 
 def _copy(connection: Connection, table: sql.Identifier, columns: Sequence[str], data: Data, binary: bool) -> int:
     how = sql.SQL("(FORMAT binary)" if binary else "")
     with connection.cursor() as cursor:
-        with cursor.copy(sql.SQL("COPY {} ({}) FROM STDIN {}").format(table, identifiers(columns), how)) as target:
+        with cursor.copy(sql.SQL("COPY {} ({}) FROM STDIN {}").format(table, join_identifiers(columns), how)) as target:
             for block in data:
                 if isinstance(block, tuple):
                     target.write_row(block)

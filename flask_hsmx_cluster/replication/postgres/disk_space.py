@@ -14,16 +14,16 @@ MIN_FREE_BYTES: Final = 512 * 1024 * 1024
 MIN_FREE_FRACTION: Final = 0.05
 
 
-def free_bytes(data_directory: str) -> int | None:
-    """Return the free space; None if the directory is out of reach."""
+def read_free_bytes(data_directory: str) -> int | None:
+    """Return the free disk space, bytes; None if the directory is inaccessible."""
     try:
         return shutil.disk_usage(data_directory).free
     except OSError:
         return None
 
 
-def check(data_directory: str) -> Iterator[Finding]:
-    """Yield a finding if the disk is nearly full. A directory that is unknown or out of reach has none."""
+def check_free_space(data_directory: str) -> Iterator[Finding]:
+    """Yield a finding if the disk is nearly full. An unknown or inaccessible directory yields none."""
     try:
         usage = shutil.disk_usage(data_directory)
     except OSError:

@@ -10,7 +10,8 @@ from typing import Final
 
 from .connections import Connection, fetch_one
 
-#: Changes if the server, the database or the schema is created anew. A restart or a copy of the disk keeps it.
+#: SQL for the fingerprint. It changes if the server, the database or the schema is recreated, but not on a restart or a
+#: disk copy.
 _FINGERPRINT: Final = """(SELECT concat_ws('/', system_identifier, oid, to_regclass('hsmx_cluster.node')::oid)
     FROM pg_control_system(), pg_database WHERE datname = current_database())"""
 # This is not a versioned schema step, so that a downgrade stays possible.
@@ -45,29 +46,29 @@ END $$
 """
 
 
-def install(connection: Connection) -> None:
-    """Create the record unless there is one."""
+def install_identity_record(connection: Connection) -> None:
+    """Create the record of the database's identity, unless it exists."""
     connection.execute(_INSTALL.encode())
 
 
-def fingerprint(connection: Connection) -> str:
+def read_fingerprint(connection: Connection) -> str:
     """Return the fingerprint of the connected database."""
     return str(fetch_one(connection, f"SELECT {_FINGERPRINT}"))
 
 
-def recorded_fingerprint(connection: Connection) -> str:
+def read_recorded_fingerprint(connection: Connection) -> str:
     """Return the fingerprint in the record; "" without one."""
     return _read_record(connection, "fingerprint")
 
 
-def system_id(connection: Connection) -> str:
-    """Return the digits by which the peer knows this database. Its WAL positions are valid only with the same ones."""
+def read_system_id(connection: Connection) -> str:
+    """Return the numeric id by which the peer knows this database. WAL positions are valid only with the same id."""
     own = "SELECT system_identifier::text FROM pg_control_system()"
     return _read_record(connection, "system") or str(fetch_one(connection, own))
 
 
-def renew(connection: Connection) -> None:
-    """Record a database that has moved. It gets new digits, because servers from one image share their identifier."""
+def renew_identity(connection: Connection) -> None:
+    """Give a replaced database a new id, because servers from one image share their system identifier."""
     update = f"UPDATE hsmx_cluster.identity SET fingerprint = {_FINGERPRINT}, system = %s"
     connection.execute(update.encode(), (str(secrets.randbits(63)),))
 

@@ -6,11 +6,11 @@ from __future__ import annotations
 SCHEMA = "hsmx_cluster"
 #: The cluster's replicated tables.
 PUBLISHED = ("incarnation", "sequence_position")
-#: Data that must not be lost. Its subscription is the synchronous standby.
+#: The publication of data that must not be lost. Its subscription is the synchronous standby.
 PUBLICATION = "hsmx_cluster"
-#: The same for tables with a row filter. It omits TRUNCATE, which ignores row filters.
+#: The synchronous publication of tables with a row filter. It omits TRUNCATE, which ignores row filters.
 PUBLICATION_ROWS = "hsmx_cluster_rows"
-#: Data that may lag.
+#: The publication of bulk data, which may lag.
 PUBLICATION_BULK = "hsmx_cluster_bulk"
 PUBLICATIONS = (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK)
 #: Subscription names, also used as ``application_name`` on the publisher.
@@ -24,11 +24,12 @@ WAITS = "hsmx_cluster_waits"
 FOLLOWING = "hsmx_cluster following"
 #: A synchronous standby that never connects, so that no commit is acknowledged (hard case ``demotion``).
 NOBODY = "hsmx_cluster_nobody"
-#: Records sequence positions with each write. It has the write fence's prefix, so that version 0.1 removes it.
+#: The trigger that records sequence positions with each write. It has the write fence's prefix, so that version 0.1
+#: removes it.
 SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
 AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
-#: Owns the subscriptions, so apply workers run with its privileges.
+#: The role that owns the subscriptions, so apply workers run with its privileges.
 APPLY_ROLE = "hsmx_cluster_apply"
 
 

@@ -253,11 +253,11 @@ GROUP BY 1 ORDER BY 1
 
 
 def install(connection: Connection) -> None:
-    """Create or update the functions. They are dropped with the cluster's schema."""
+    """Create or update the functions that run statements as a table's owner. They are dropped with the schema."""
     connection.execute(_FUNCTIONS.encode())
 
 
-def row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sql.Composed:
+def build_row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sql.Composed:
     """Return the statement with which the agent runs a CREATE TRIGGER FOR EACH ROW on a table."""
     return sql.SQL("SELECT hsmx_cluster.create_row_trigger({}, {}, true)").format(
         table.as_string(None), creation.as_string(None)
@@ -265,18 +265,18 @@ def row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sql.Comp
 
 
 def group_by_reader(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
-    """Return for each role the tables or sequences that it reads. One that its role cannot read whole is left out."""
+    """Group tables or sequences by the role that reads them. Those that their role cannot fully read are omitted."""
     return {role: set(oids) for role, oids in connection.execute(_READERS, (list(relations),))}
 
 
-def read_numbers(connection: Connection, role: int, values: Iterable[sql.Composable]) -> sql.Composed:
+def build_integer_array_sql(connection: Connection, role: int, values: Iterable[sql.Composable]) -> sql.Composed:
     """Return SQL for an array of integers that a role computes. It suits polling: it is planned once a session."""
     query = sql.SQL("SELECT ARRAY[{}]::text").format(sql.SQL(", ").join(values))
     return sql.SQL("hsmx_cluster.read_as({}::oid, {})::int8[]").format(role, query.as_string(connection))
 
 
 @dataclass(frozen=True)
-class Owner:
+class OwnerSession:
     """Runs statements as one role, within :func:`transaction`.
 
     :param role: its oid.
@@ -306,7 +306,7 @@ class Owner:
         return sql.SQL("SELECT * FROM {} AS result ({})").format(self._call(query, columns), sql.SQL(columns))
 
     def take(self, table: sql.Identifier) -> None:
-        """Take over a temporary table. ANALYZE and CREATE INDEX then run with these rights too."""
+        """Transfer a temporary table to this role. ANALYZE and CREATE INDEX then run with its rights too."""
         name = fetch_one(self.connection, "SELECT %s::oid::regrole::text", self.role)
         self.connection.execute(sql.SQL("ALTER TABLE {} OWNER TO {}").format(table, sql.SQL(name)))
 
@@ -315,16 +315,16 @@ class Owner:
         return sql.SQL("hsmx_cluster.run_as({}::oid, {}, {}, {})").format(self.role, self.path, text, columns)
 
 
-class Owners:
-    """The roles that act in one :func:`transaction`."""
+class OwnerTransaction:
+    """Provides a session for each table owner within one :func:`transaction`."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._roles: dict[int, int] = {}
-        self._acting: dict[int, Owner] = {}
+        self._acting: dict[int, OwnerSession] = {}
         self._session_path = fetch_one(connection, "SHOW search_path")
 
-    def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> Owner:
+    def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> OwnerSession:
         """Return the owner of the table with this oid.
 
         :param search_path: for the host's triggers, that of :func:`.search_path.search_path_of`.
@@ -332,7 +332,7 @@ class Owners:
         if table not in self._roles:
             self._roles[table] = fetch_one(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)
         path = sql.SQL(", ").join(map(sql.Identifier, search_path)).as_string(self.connection)
-        owner = Owner(self.connection, self._roles[table], path)
+        owner = OwnerSession(self.connection, self._roles[table], path)
         self._acting.setdefault(owner.role, owner)
         return owner
 
@@ -343,7 +343,10 @@ class Owners:
             owner.execute(sql.SQL("SET CONSTRAINTS ALL IMMEDIATE"))
 
     def _fire_triggers_by_owner(self) -> None:
-        """Before PostgreSQL 18, a deferred trigger runs as whoever asks for the check."""
+        """Fire deferred triggers as each table's owner.
+
+        Before PostgreSQL 18 they run as the role that requests the check.
+        """
         if len(self._acting) < 2 or not fetch_one(self.connection, "SELECT pg_current_xact_id_if_assigned()"):
             return
         for owner in self._acting.values():
@@ -360,7 +363,7 @@ class Owners:
 
 
 @contextmanager
-def transaction(connection: Connection) -> Iterator[Owners]:
+def transaction(connection: Connection) -> Iterator[OwnerTransaction]:
     """Begin a transaction, or a savepoint, in which the owners of tables act.
 
     Deferred constraints are checked when the block ends. The write fence still checks its lease at the commit.
@@ -368,6 +371,6 @@ def transaction(connection: Connection) -> Iterator[Owners]:
     :param connection: a superuser's. Its database has the cluster's schema.
     """
     with connection.transaction():  # a rollback makes psycopg drop all prepared statements, the host's too
-        owners = Owners(connection)
+        owners = OwnerTransaction(connection)
         yield owners
         owners._end()

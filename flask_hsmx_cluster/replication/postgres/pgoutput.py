@@ -20,7 +20,7 @@ from ...errors import ClusterError
 MAX_COLUMNS: Final = 1600
 #: PostgreSQL allows 63 bytes in a name, unless it was compiled otherwise.
 MAX_NAME_LENGTH: Final = 1024
-#: Tables that one stream may describe.
+#: Maximum number of tables that one stream may describe.
 MAX_RELATIONS: Final = 100_000
 #: PostgreSQL's own bound of one value is 1 GiB.
 MAX_VALUE: Final = 1 << 30
@@ -84,7 +84,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The transaction was replicated from this origin."""
+    """An origin message: the transaction was replicated from this origin."""
 
     lsn: int
     name: str
@@ -126,7 +126,10 @@ class Insert:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """``old`` is the previous key (other columns NULL), the previous row with ``REPLICA IDENTITY FULL``, or None."""
+    """An UPDATE message.
+
+    ``old`` is the previous key (other columns NULL), the previous row with ``REPLICA IDENTITY FULL``, or None.
+    """
 
     relation: Relation
     old: Row | None
@@ -135,7 +138,7 @@ class Update:
 
 @dataclass(frozen=True, slots=True)
 class Delete:
-    """``old`` is the key (other columns NULL), or the row with ``REPLICA IDENTITY FULL``."""
+    """A DELETE message. ``old`` is the key (other columns NULL), or the row with ``REPLICA IDENTITY FULL``."""
 
     relation: Relation
     old: Row
@@ -179,7 +182,7 @@ def int_to_lsn(position: int) -> str:
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
-def _moment(microseconds: int) -> datetime:
+def _parse_timestamp(microseconds: int) -> datetime:
     try:
         return _EPOCH + timedelta(microseconds=microseconds)
     except OverflowError:
@@ -198,16 +201,16 @@ class Decoder:
         self._counts: dict[int, int] = {}
         self._relations: dict[int, Relation] = {}
         self._decoders: dict[int, Callable[[bytes], AnyMessage]] = {
-            ord("B"): self._begin,
-            ord("C"): self._commit,
-            ord("O"): self._origin,
-            ord("R"): self._relation,
-            ord("Y"): self._type,
-            ord("I"): self._insert,
-            ord("U"): self._update,
-            ord("D"): self._delete,
-            ord("T"): self._truncate,
-            ord("M"): self._message,
+            ord("B"): self._decode_begin,
+            ord("C"): self._decode_commit,
+            ord("O"): self._decode_origin,
+            ord("R"): self._decode_relation,
+            ord("Y"): self._decode_type,
+            ord("I"): self._decode_insert,
+            ord("U"): self._decode_update,
+            ord("D"): self._decode_delete,
+            ord("T"): self._decode_truncate,
+            ord("M"): self._decode_message,
         }
 
     def decode(self, data: bytes | memoryview) -> AnyMessage:
@@ -236,7 +239,7 @@ class Decoder:
     def decode_all(self, stream: Iterable[bytes | memoryview]) -> Iterator[AnyMessage]:
         return map(self.decode, stream)
 
-    def _known(self, relation_id: int) -> Relation:
+    def _get_relation(self, relation_id: int) -> Relation:
         try:
             return self._relations[relation_id]
         except KeyError:
@@ -245,41 +248,41 @@ class Decoder:
             ) from None
 
     @staticmethod
-    def _begin(data: bytes) -> Begin:
-        _ends(data, 1 + _BEGIN.size)
+    def _decode_begin(data: bytes) -> Begin:
+        _require_end(data, 1 + _BEGIN.size)
         final_lsn, committed_at, xid = _BEGIN.unpack_from(data, 1)
-        return Begin(final_lsn, _moment(committed_at), xid)
+        return Begin(final_lsn, _parse_timestamp(committed_at), xid)
 
     @staticmethod
-    def _commit(data: bytes) -> Commit:
-        _ends(data, 1 + _COMMIT.size)
+    def _decode_commit(data: bytes) -> Commit:
+        _require_end(data, 1 + _COMMIT.size)
         _flags, commit_lsn, end_lsn, committed_at = _COMMIT.unpack_from(data, 1)
-        return Commit(commit_lsn, end_lsn, _moment(committed_at))
+        return Commit(commit_lsn, end_lsn, _parse_timestamp(committed_at))
 
     @staticmethod
-    def _origin(data: bytes) -> Origin:
+    def _decode_origin(data: bytes) -> Origin:
         (lsn,) = _U64.unpack_from(data, 1)
-        name, position = _name(data, 9)
-        _ends(data, position)
+        name, position = _decode_name(data, 9)
+        _require_end(data, position)
         return Origin(lsn, name)
 
-    def _relation(self, data: bytes) -> Relation:
+    def _decode_relation(self, data: bytes) -> Relation:
         (relation_id,) = _U32.unpack_from(data, 1)
-        schema, position = _name(data, 5)
-        table, position = _name(data, position)
+        schema, position = _decode_name(data, 5)
+        table, position = _decode_name(data, position)
         identity = chr(data[position])
         if identity not in "dnfi":
             raise MalformedMessage(Sentence("an unknown replica identity %(identity)s", identity=repr(identity)))
-        count = _column_count(data, position + 1)
+        count = _decode_column_count(data, position + 1)
         position += 3
         columns = []
         for _ in range(count):
             flags = data[position]
-            name, position = _name(data, position + 1)
+            name, position = _decode_name(data, position + 1)
             type_id, _modifier = _COLUMN.unpack_from(data, position)
             position += _COLUMN.size
             columns.append(Column(name, bool(flags & 1), type_id))
-        _ends(data, position)
+        _require_end(data, position)
         # PostgreSQL leaves the schema out where it is pg_catalog.
         relation = Relation(relation_id, schema or "pg_catalog", table, identity, tuple(columns))
         if relation_id not in self._relations and len(self._relations) >= MAX_RELATIONS:
@@ -290,59 +293,59 @@ class Decoder:
         return relation
 
     @staticmethod
-    def _type(data: bytes) -> Type:
+    def _decode_type(data: bytes) -> Type:
         (type_id,) = _U32.unpack_from(data, 1)
-        schema, position = _name(data, 5)
-        name, position = _name(data, position)
-        _ends(data, position)
+        schema, position = _decode_name(data, 5)
+        name, position = _decode_name(data, position)
+        _require_end(data, position)
         return Type(type_id, schema or "pg_catalog", name)
 
-    def _insert(self, data: bytes) -> Insert:
-        relation = self._known(_U32.unpack_from(data, 1)[0])
-        _marks(data, 5, b"N")
-        return Insert(relation, self._new(data, 6, relation))
+    def _decode_insert(self, data: bytes) -> Insert:
+        relation = self._get_relation(_U32.unpack_from(data, 1)[0])
+        _require_marker(data, 5, b"N")
+        return Insert(relation, self._decode_new_row(data, 6, relation))
 
-    def _update(self, data: bytes) -> Update:
-        relation = self._known(_U32.unpack_from(data, 1)[0])
+    def _decode_update(self, data: bytes) -> Update:
+        relation = self._get_relation(_U32.unpack_from(data, 1)[0])
         position = 5
         old = None
         if data[5] in b"KO":
-            old, position = _row(data, 6, relation)
-        _marks(data, position, b"N")
-        return Update(relation, old, self._new(data, position + 1, relation))
+            old, position = _decode_row(data, 6, relation)
+        _require_marker(data, position, b"N")
+        return Update(relation, old, self._decode_new_row(data, position + 1, relation))
 
-    def _new(self, data: bytes, position: int, relation: Relation) -> Row:
-        """Return the row that ends a message."""
+    def _decode_new_row(self, data: bytes, position: int, relation: Relation) -> Row:
+        """Decode the new row at the end of a message."""
         if self._wanted is not None:
-            return _row(data, position, relation, self._counts[relation.id])[0]
-        new, position = _row(data, position, relation)
-        _ends(data, position)
+            return _decode_row(data, position, relation, self._counts[relation.id])[0]
+        new, position = _decode_row(data, position, relation)
+        _require_end(data, position)
         return new
 
-    def _delete(self, data: bytes) -> Delete:
-        relation = self._known(_U32.unpack_from(data, 1)[0])
-        _marks(data, 5, b"KO")
-        old, position = _row(data, 6, relation)
-        _ends(data, position)
+    def _decode_delete(self, data: bytes) -> Delete:
+        relation = self._get_relation(_U32.unpack_from(data, 1)[0])
+        _require_marker(data, 5, b"KO")
+        old, position = _decode_row(data, 6, relation)
+        _require_end(data, position)
         return Delete(relation, old)
 
-    def _truncate(self, data: bytes) -> Truncate:
+    def _decode_truncate(self, data: bytes) -> Truncate:
         count, options = _TRUNCATE.unpack_from(data, 1)
-        _ends(data, 6 + 4 * count)
-        relations = tuple(self._known(_U32.unpack_from(data, 6 + 4 * index)[0]) for index in range(count))
+        _require_end(data, 6 + 4 * count)
+        relations = tuple(self._get_relation(_U32.unpack_from(data, 6 + 4 * index)[0]) for index in range(count))
         return Truncate(relations, bool(options & 1), bool(options & 2))
 
     @staticmethod
-    def _message(data: bytes) -> Message:
+    def _decode_message(data: bytes) -> Message:
         flags, lsn = _MESSAGE.unpack_from(data, 1)
-        prefix, position = _name(data, 1 + _MESSAGE.size)
+        prefix, position = _decode_name(data, 1 + _MESSAGE.size)
         (length,) = _U32.unpack_from(data, position)
         position += 4
-        _ends(data, position + length)
+        _require_end(data, position + length)
         return Message(bool(flags & 1), lsn, prefix, data[position : position + length])
 
 
-def _ends(data: bytes, position: int) -> None:
+def _require_end(data: bytes, position: int) -> None:
     if len(data) != position:
         raise MalformedMessage(
             Sentence(
@@ -354,7 +357,7 @@ def _ends(data: bytes, position: int) -> None:
         )
 
 
-def _marks(data: bytes, position: int, allowed: bytes) -> None:
+def _require_marker(data: bytes, position: int, allowed: bytes) -> None:
     if data[position] not in allowed:
         raise MalformedMessage(
             Sentence(
@@ -365,23 +368,23 @@ def _marks(data: bytes, position: int, allowed: bytes) -> None:
         )
 
 
-def _name(data: bytes, position: int) -> tuple[str, int]:
+def _decode_name(data: bytes, position: int) -> tuple[str, int]:
     end = data.find(b"\0", position, position + MAX_NAME_LENGTH + 1)
     if end < 0:
         raise MalformedMessage(Sentence("a message of kind %(data)s with an unterminated name", data=chr(data[0])))
     return data[position:end].decode(), end + 1
 
 
-def _column_count(data: bytes, position: int) -> int:
+def _decode_column_count(data: bytes, position: int) -> int:
     count: int = _U16.unpack_from(data, position)[0]
     if count > MAX_COLUMNS:
         raise MalformedMessage(Sentence("a row of %(count)s columns", count=count))
     return count
 
 
-def _row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
+def _decode_row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
     """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
-    count = _column_count(data, position)
+    count = _decode_column_count(data, position)
     if count != len(relation.columns):
         raise MalformedMessage(
             Sentence(

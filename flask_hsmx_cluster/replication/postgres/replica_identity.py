@@ -36,12 +36,12 @@ CREATE OPERATOR CLASS hsmx_cluster.{name} DEFAULT FOR TYPE {type} USING hash
 """
 
 
-def correction_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+def build_correction_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that replace unsuitable replica identities."""
     incomparable: set[str] = set()
     for table in tables:
-        whole_row_works = not columns_ruling_out_full(connection, table)
-        whole = whole_row_works and (table.by_whole_row or (table.identity == "f" and _has_primary_key(table)))
+        whole_row_works = not find_columns_preventing_full_identity(connection, table)
+        whole = whole_row_works and (table.needs_full_identity or (table.identity == "f" and _has_primary_key(table)))
         if whole:
             incomparable.update(name for column in table.every.values() for name in column.type.without_equality)
         for relation in table.relations:
@@ -53,19 +53,19 @@ def correction_statements(connection: Connection, tables: Iterable[SharedTable])
         yield sql.SQL(_EQUALITY).format(type=sql.SQL(name), name=sql.Identifier(f"text_ops_{digest(name)}"))
 
 
-def identify_cluster_tables(connection: Connection) -> None:
-    """Give the cluster's own tables an identity. The host may publish them, for example with ``FOR ALL TABLES``."""
+def set_cluster_table_identities(connection: Connection) -> None:
+    """Give the cluster's tables a replica identity. The host may publish them, for example with ``FOR ALL TABLES``."""
     for (name,) in connection.execute(_CLUSTER_TABLES_WITHOUT_KEY).fetchall():
         connection.execute(sql.SQL("ALTER TABLE {} REPLICA IDENTITY FULL").format(sql.Identifier(SCHEMA, name)))
 
 
-def reset(connection: Connection) -> None:
+def reset_identities(connection: Connection) -> None:
     """Reset the replica identities that the cluster has set to the default."""
     if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
         connection.execute(_RESET)
 
 
-def columns_ruling_out_full(connection: Connection, table: SharedTable) -> list[str]:
+def find_columns_preventing_full_identity(connection: Connection, table: SharedTable) -> list[str]:
     """Return the columns that rule out ``REPLICA IDENTITY FULL``."""
     # An apply worker prefers the primary key to the whole row.
     needed = {name for index in table.indexes if index.primary and index.immediate for name in index.columns}

@@ -19,8 +19,8 @@ Key = tuple[str, ...]
 Fields = Sequence[sql.Composable]
 
 
-class Rows:
-    """The shared rows of one table.
+class SharedRowsSql:
+    """Builds SQL for the shared rows of one table.
 
     :param table: the publisher's table.
     :param here: the subscriber's table, if the rows are read there. Mirrored columns are then swapped back.
@@ -50,7 +50,7 @@ class Rows:
         )
 
     def stored(self, alias: str, columns: Iterable[str]) -> Fields:
-        """Return columns of the table itself."""
+        """Return SQL for columns under their real names in the table."""
         return [sql.Identifier(alias, self.table.swapped(name) if self.here else name) for name in columns]
 
     def fields(self, alias: str, columns: Iterable[str] | None = None) -> Fields:
@@ -68,18 +68,20 @@ class Rows:
 
     def renamed(self, values: Fields, columns: Iterable[str]) -> sql.Composed:
         """Return a select list that gives values the columns' aliases."""
-        return listed(sql.SQL("{} AS {}").format(*pair) for pair in zip(values, self.fields("", columns), strict=True))
+        return join_with_commas(
+            sql.SQL("{} AS {}").format(*pair) for pair in zip(values, self.fields("", columns), strict=True)
+        )
 
     def parsed(self, texts: Iterable[sql.Composable]) -> Fields:
-        """Return a key from its text."""
+        """Return SQL that converts the text values of a key to the columns' types."""
         return [kind.cast(text) for kind, text in zip(self._types, texts, strict=True)]
 
     def keys(self, arrays: Iterable[str | list[str]]) -> sql.Composed:
         """Return a subquery of keys. ``arrays`` has the text values of each key column."""
         return sql.SQL("(SELECT {} FROM unnest({}) AS given ({}))").format(
             self.renamed(self.parsed(self.key("given")), self.table.key),
-            listed(sql.SQL("{}::text[]").format(array) for array in arrays),
-            listed(self.key("")),
+            join_with_commas(sql.SQL("{}::text[]").format(array) for array in arrays),
+            join_with_commas(self.key("")),
         )
 
     def same(self, first: Fields, other: Fields) -> sql.Composed:
@@ -90,7 +92,7 @@ class Rows:
         """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
         if len({kind.operators for kind in self._types}) == 1:
             left, right = (
-                listed(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
+                join_with_commas(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
                 for key in (first, other)
             )
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
@@ -108,33 +110,35 @@ class Rows:
         ]
 
 
-def listed(parts: Iterable[sql.Composable]) -> sql.Composed:
-    """Return SQL separated by commas."""
+def join_with_commas(parts: Iterable[sql.Composable]) -> sql.Composed:
+    """Join SQL fragments with commas."""
     return sql.SQL(", ").join(parts)
 
 
-def identifiers(names: Iterable[str]) -> sql.Composed:
+def join_identifiers(names: Iterable[str]) -> sql.Composed:
     """Return names, quoted and separated by commas."""
-    return listed(map(sql.Identifier, names))
+    return join_with_commas(map(sql.Identifier, names))
 
 
-def text(value: sql.Composable) -> sql.Composed:
+def build_text_sql(value: sql.Composable) -> sql.Composed:
     """Return SQL for a value as replication and quarantine write it. A cast to text differs for some types."""
     template = 'CASE pg_catalog.num_nulls({0}) WHEN 0 THEN pg_catalog.concat({0}) COLLATE "default" END'
     return sql.SQL(template).format(value)
 
 
-def row_text(values: Fields) -> sql.Composed:
-    """Return SQL for values as one text, by which all types can be compared."""
-    return sql.SQL("ROW({})::text").format(listed(values))
+def build_row_text_sql(values: Fields) -> sql.Composed:
+    """Return SQL that combines values into one text, so that values of any type can be compared."""
+    return sql.SQL("ROW({})::text").format(join_with_commas(values))
 
 
-def json_object(columns: Sequence[str], values: Fields) -> sql.Composed:
+def build_json_object_sql(columns: Sequence[str], values: Fields) -> sql.Composed:
     """Return SQL for a row as the quarantine stores it."""
-    return sql.SQL("jsonb_object({}::text[], ARRAY[{}]::text[])").format(list(columns), listed(map(text, values)))
+    return sql.SQL("jsonb_object({}::text[], ARRAY[{}]::text[])").format(
+        list(columns), join_with_commas(map(build_text_sql, values))
+    )
 
 
-def relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
+def find_relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
     """Return the local relations whose CHECK constraints may reject rows that the peer holds under the same ones.
 
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
@@ -149,16 +153,16 @@ def relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable)
 
 @contextmanager
 def suspend_checks(own: Connection, peer_table: SharedTable, own_table: SharedTable) -> Iterator[None]:
-    """Suspend the constraints of :func:`relations_with_risky_checks` while storing the peer's rows.
+    """Suspend the constraints of :func:`find_relations_with_risky_checks` while storing the peer's rows.
 
     Other sessions do not notice it.
     """
-    relations = relations_with_risky_checks(peer_table, own_table)
+    relations = find_relations_with_risky_checks(peer_table, own_table)
     if not relations:
         yield
         return
     with own.transaction():
-        # No command suspends a CHECK, and one that was dropped could not be made valid again.
+        # PostgreSQL has no command that suspends a CHECK, and a dropped CHECK could not be validated again.
         own.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(own_table.only))
         own.execute("UPDATE pg_class SET relchecks = 0 WHERE oid = ANY(%s::oid[])", (relations,))
         yield

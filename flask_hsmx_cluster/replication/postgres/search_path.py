@@ -15,9 +15,9 @@ from psycopg import sql
 from .catalog import Name, SharedTable
 from .connections import Connection, fetch_one
 from .names import APPLY_ROLE, SCHEMA
-from .row_sql import identifiers
+from .row_sql import join_identifiers
 
-#: True for a schema ``n`` of the host's.
+#: SQL condition: the schema ``n`` belongs to the host.
 HOST_ONLY: Final = "n.nspname !~ '^(pg_|information_schema$|hsmx_cluster($|_aside))'"
 
 _CONFIGURED: Final = """
@@ -101,7 +101,7 @@ def find_tables_named(connection: Connection, tables: Iterable[str]) -> dict[str
     return owners_by_name
 
 
-def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
+def resolve_table_names(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     """Resolve table names. A table that is not in ``public`` is looked up in its owner's search path."""
     candidates = find_tables_named(connection, (name for schema, name in tables if schema == "public"))
     # The app may set its path per connection, which the catalog does not show.
@@ -111,7 +111,7 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     for name, owners in candidates.items():
         if "public" in owners:
             continue
-        paths |= {owner: _role_search_path(connection, owner) for owner in owners.values() if owner not in paths}
+        paths |= {owner: _read_role_search_path(connection, owner) for owner in owners.values() if owner not in paths}
         free = [schema for schema in owners if (schema, name) not in places]
         on_path = [(paths[owners[schema]].index(schema), schema) for schema in free if schema in paths[owners[schema]]]
         if on_path or (public_is_unused and len(free) == 1):
@@ -119,7 +119,7 @@ def locate(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     return places
 
 
-def search_path_of(connection: Connection, oid: int) -> list[str]:
+def infer_search_path(connection: Connection, oid: int) -> list[str]:
     """Return the likely search path of a table's writers: its owner's, its own schema, then the host's others."""
     owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [
@@ -130,20 +130,20 @@ def search_path_of(connection: Connection, oid: int) -> list[str]:
             (oid,),
         )
     ]
-    path = [name for name in _role_search_path(connection, owner) if name in schemas]
+    path = [name for name in _read_role_search_path(connection, owner) if name in schemas]
     return list(dict.fromkeys([*path, *schemas] if schemas[0] in path else [schemas[0], *path, *schemas]))
 
 
-def pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
-    """Yield the statements that let an apply worker run the functions of these tables."""
+def build_pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+    """Yield the statements that pin the search path of these tables' functions, so that an apply worker can run them."""
     given = {
         "tables": [table.oid for table in tables],
         "local": [name for table in tables for name in table.local],
         "role": APPLY_ROLE,
     }
     for function, table in connection.execute(_UNPINNED.encode(), given).fetchall():
-        # The cluster's schema at the end marks the setting as the cluster's.
-        path = identifiers([*search_path_of(connection, table), "pg_temp", SCHEMA])
+        # A search path that ends with the cluster's schema marks the setting as made by the cluster.
+        path = join_identifiers([*infer_search_path(connection, table), "pg_temp", SCHEMA])
         yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
         yield from _reload_indexes(connection, function)
     if fetch_one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
@@ -151,7 +151,7 @@ def pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Ite
             yield sql.SQL("GRANT {} TO {}").format(sql.SQL(right), sql.Identifier(APPLY_ROLE))
 
 
-def unpin(connection: Connection) -> None:
+def unpin_search_paths(connection: Connection) -> None:
     """Remove the search paths that the cluster has pinned."""
     for (function,) in connection.execute(_PINNED).fetchall():
         connection.execute(sql.SQL("ALTER ROUTINE {} RESET search_path").format(sql.SQL(function)))
@@ -170,7 +170,7 @@ def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]
     ]
 
 
-def _role_search_path(connection: Connection, role: str) -> list[str]:
+def _read_role_search_path(connection: Connection, role: str) -> list[str]:
     """Return the search path with which a role's sessions begin."""
     entries = _ENTRY.findall(fetch_one(connection, _CONFIGURED, role))
     names = (quoted.replace('""', '"') or plain.lower() for quoted, plain in entries)

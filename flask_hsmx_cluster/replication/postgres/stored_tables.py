@@ -14,7 +14,7 @@ from .catalog import Name
 from .connections import Connection, fetch_one
 from .names import PUBLICATIONS, SCHEMA
 
-#: The host's tables that can be replicated. A partition goes with its table, and an extension's table with its script.
+#: Selects the host's replicable tables. Partitions and the tables of extensions are excluded.
 _REPLICABLE: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartition AND {search_path.HOST_ONLY}
@@ -30,18 +30,18 @@ WHERE c.oid IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON 
 _IS_PAIR: Final = "SELECT (node_id, peer_id) = (%s, %s) FROM hsmx_cluster.node"
 
 
-def tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
+def find_tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
     """Return the scope of each table that a pattern covers.
 
     :param known: the tables that have a scope already.
     """
-    return patterns.expand(scope.patterns, (name for name in _replicable_tables(connection) if name not in known))
+    return patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
 
 
 def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
     """Yield a finding for each sharing pattern that covers no table."""
     sharing = [pattern for pattern in scope.patterns if pattern.kind != "local"]
-    tables = _replicable_tables(connection) if sharing else []
+    tables = _list_replicable_tables(connection) if sharing else []
     for pattern in sharing:
         if not any(patterns.matches(pattern, *name) for name in tables):
             yield Finding(
@@ -54,18 +54,18 @@ def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
             )
 
 
-def still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: str) -> list[str]:
+def list_still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: str) -> list[str]:
     """Return the formerly shared tables that this database shares with that peer, by their declared names."""
     if fetch_one(connection, "SELECT to_regnamespace(%s)", SCHEMA) is None:
         return []
     if not fetch_one(connection, _IS_PAIR, node_id, peer_id):
         return []
     shared = set(connection.execute(_SHARED, (list(PUBLICATIONS),)))
-    places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
+    places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
     return [table.name for table in scope.formerly_shared if places[table.schema, table.table] in shared]
 
 
-def _replicable_tables(connection: Connection) -> list[Name]:
-    """Return the tables that a scope can name."""
+def _list_replicable_tables(connection: Connection) -> list[Name]:
+    """Return the host's tables that can be replicated."""
     rows = connection.execute(_REPLICABLE.encode())
     return [(schema, table) for schema, table in rows if f"{schema}{table}".isprintable()]

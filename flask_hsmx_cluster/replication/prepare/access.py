@@ -22,30 +22,30 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux import file_io
 from ...core.values import Address
 from ...errors import RequestRefused
-from ..postgres.catalog import shared_tables
+from ..postgres.catalog import read_shared_tables
 from ..postgres.connections import (
     CONNECT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
-    data_file,
-    failures,
     fetch_one,
     read_file,
     reload_configuration,
+    resolve_data_file,
+    translate_errors,
     write_file,
 )
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE, PUBLICATIONS, SCHEMA
-from ..postgres.row_sql import identifiers
+from ..postgres.row_sql import join_identifiers
 
 #: The other gateway's certificate, in the data directory.
 PEER_CERTIFICATE = "hsmx_cluster_peer.crt"
-#: Enough for two links with IPv4 and IPv6, during an address change.
+#: Maximum number of peer addresses: enough for two links with IPv4 and IPv6, during an address change.
 MAX_ADDRESSES = 8
 MAX_CERTIFICATE = 16 * 1024
 
 _BEGIN = b"# hsmx_cluster: begin. Kept by the cluster, do not edit. It must stay at the head of this file."
 _END = b"# hsmx_cluster: end."
-_LOCK = 0x68736D78  # "hsmx": one writer at a time
+_LOCK = 0x68736D78  # "hsmx" in ASCII; this lock serialises the writers
 #: A path that cannot exist. By default libpq reads ``~/.postgresql``, and fails if access is denied.
 _NO_FILE = "/dev/null/none"
 
@@ -127,7 +127,7 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
         )
     if password:
         set_password(connection, PEER_ROLE, password)
-    write_access(connection, allowed)
+    write_hba_block(connection, allowed)
     _end_sessions(connection, allowed)
 
 
@@ -136,15 +136,15 @@ def drop_access(connection: Connection) -> None:
 
     :raises DatabaseFailure: the server refused.
     """
-    write_access(connection, ())
-    with failures(Sentence("The other gateway's database access cannot be revoked")):
+    write_hba_block(connection, ())
+    with translate_errors(Sentence("The other gateway's database access cannot be revoked")):
         if fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
             connection.execute(sql.SQL("ALTER ROLE {} PASSWORD NULL").format(sql.Identifier(PEER_ROLE)))
     _end_sessions(connection, ())
 
 
-def admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
-    """Return the addresses that the block admits; None if there is no block."""
+def read_admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
+    """Return the addresses that the cluster's block in ``pg_hba.conf`` admits; None if there is no block."""
     old = _read_hba(connection)[1]
     if _BEGIN not in old:
         return None
@@ -153,14 +153,14 @@ def admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
     return tuple(ip_address(text.decode()) for text in admitted)
 
 
-def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
-    """Write the block for the connected database; return whether it changed.
+def write_hba_block(connection: Connection, allowed: Sequence[Address]) -> bool:
+    """Write the cluster's block in ``pg_hba.conf``; return whether it changed.
 
     The server's parsed rules are checked before the reload. If they differ, the old file is restored.
     """
     database = validate_database_name(connection.info.dbname)
     rules = list(_build_rules(database, allowed))
-    with failures(Sentence("pg_hba.conf cannot be changed")):
+    with translate_errors(Sentence("pg_hba.conf cannot be changed")):
         connection.execute("SELECT pg_advisory_lock(%s)", (_LOCK,))
     try:
         path, old = _read_hba(connection)
@@ -168,13 +168,13 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
         new = _format_block(rules) + rest
         changed = new != old
         if changed:
-            if not block and (wrong := hba_error(connection)):
+            if not block and (wrong := find_hba_error(connection)):
                 raise RequestRefused(
                     Sentence("pg_hba.conf has an error: %(wrong)s", wrong=wrong),
                     Sentence("Correct the file and try again."),
                 )
             write_file(connection, path, new)
-        if wrong := hba_error(connection) or _describe_rule_mismatch(connection, rules):
+        if wrong := find_hba_error(connection) or _describe_rule_mismatch(connection, rules):
             if changed:
                 write_file(connection, path, old)
             raise DatabaseFailure(
@@ -188,24 +188,24 @@ def write_access(connection: Connection, allowed: Sequence[Address]) -> bool:
             connection.execute("SELECT pg_advisory_unlock(%s)", (_LOCK,))
 
 
-def restore_access(connection: Connection, allowed: Sequence[Address]) -> bool:
-    """Put the block back at the head of the file if somebody has changed that; return whether that was needed."""
+def restore_hba_block(connection: Connection, allowed: Sequence[Address]) -> bool:
+    """Restore the cluster's block at the top of ``pg_hba.conf``; return whether that was needed."""
     path, old = _read_hba(connection)
     wanted = _format_block(_build_rules(validate_database_name(connection.info.dbname), allowed))
     if old.startswith(wanted):
         return False
     block = re.search(rb"^%s\n.*?^%s\n" % (re.escape(_BEGIN), re.escape(_END)), old, re.MULTILINE | re.DOTALL)
-    if block:  # it concerns only our roles, so other rules may follow it instead
+    if block:  # the block only concerns the cluster's roles, so other rules can be moved below it
         others = [line for line in block[0].splitlines(keepends=True) if b"hsmx_cluster" not in line]
         write_file(connection, path, b"".join([wanted, old[: block.start()], *others, old[block.end() :]]))
-    write_access(connection, allowed)
+    write_hba_block(connection, allowed)
     return True
 
 
-def remove_access(connection: Connection) -> bool:
-    """Take the block out of ``pg_hba.conf``, and return whether there was one.
+def remove_hba_block(connection: Connection) -> bool:
+    """Remove the cluster's block from ``pg_hba.conf``; return whether there was one.
 
-    :raises RequestRefused: it has been edited.
+    :raises RequestRefused: the block has been edited.
     :raises DatabaseFailure: the server refused.
     """
     path, old = _read_hba(connection)
@@ -258,9 +258,9 @@ def _split_hba(content: bytes) -> tuple[list[bytes], bytes]:
     return lines[begins[0] : ends[0] + 1], b"\n".join(lines[ends[0] + 1 :])
 
 
-def hba_error(connection: Connection) -> str:
+def find_hba_error(connection: Connection) -> str:
     """Return the first error in ``pg_hba.conf``; "" if there is none."""
-    with failures(Sentence("pg_hba.conf cannot be checked")):
+    with translate_errors(Sentence("pg_hba.conf cannot be checked")):
         row = connection.execute(
             "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL ORDER BY line_number"
         ).fetchone()
@@ -270,7 +270,7 @@ def hba_error(connection: Connection) -> str:
 def _describe_rule_mismatch(connection: Connection, rules: Sequence[_HbaRule]) -> str:
     # Since PostgreSQL 16 lines may come from other files too.
     order = "rule_number" if connection.info.server_version >= 160000 else "line_number"
-    with failures(Sentence("pg_hba.conf cannot be checked")):
+    with translate_errors(Sentence("pg_hba.conf cannot be checked")):
         rows = connection.execute(
             "SELECT type, database, user_name, coalesce(address, ''), auth_method FROM pg_hba_file_rules "
             f"ORDER BY {order} LIMIT %s",
@@ -283,7 +283,7 @@ def _describe_rule_mismatch(connection: Connection, rules: Sequence[_HbaRule]) -
 
 
 def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
-    with failures(Sentence("The other gateway's database sessions cannot be ended")):
+    with translate_errors(Sentence("The other gateway's database sessions cannot be ended")):
         connection.execute(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s "
             "AND (client_addr = ANY(%s::inet[])) IS NOT TRUE",
@@ -296,7 +296,7 @@ def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
 
 def set_password(connection: Connection, role: str, password: str) -> None:
     """Set a role's password. The server and its log only see the SCRAM verifier."""
-    with failures(Sentence("The password of %(role)s cannot be set", role=role)), connection.transaction():
+    with translate_errors(Sentence("The password of %(role)s cannot be set", role=role)), connection.transaction():
         connection.execute("SET LOCAL log_statement = 'none'")
         connection.execute("SET LOCAL log_min_duration_statement = -1")
         connection.execute("SET LOCAL log_min_error_statement = 'panic'")
@@ -306,19 +306,22 @@ def set_password(connection: Connection, role: str, password: str) -> None:
         )
 
 
-def grant_shared(connection: Connection) -> None:
+def grant_peer_privileges(connection: Connection) -> None:
     """Reset the peer's privileges in the connected database.
 
     It may read published data, the quarantine and dirty keys, delete dirty keys after a resync, and record its
     position.
     """
     peer = sql.Identifier(PEER_ROLE)
-    with failures(Sentence("The other gateway cannot be granted read access")), connection.transaction():
+    with translate_errors(Sentence("The other gateway cannot be granted read access")), connection.transaction():
         connection.execute(sql.SQL("DROP OWNED BY {}").format(peer))
         _grant_connect(connection, PEER_ROLE)
-        tables = shared_tables(connection, PUBLICATIONS).values()
+        tables = read_shared_tables(connection, PUBLICATIONS).values()
         rights = [
-            (sql.SQL("SELECT ({})" if table.local else "SELECT").format(identifiers(table.columns)), table.identifier)
+            (
+                sql.SQL("SELECT ({})" if table.local else "SELECT").format(join_identifiers(table.columns)),
+                table.identifier,
+            )
             for table in tables
         ]
         if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
@@ -340,7 +343,7 @@ def _grant_connect(connection: Connection, role: str) -> None:
     )
 
 
-def give_to_apply_role(connection: Connection, subscription: str) -> None:
+def transfer_to_apply_role(connection: Connection, subscription: str) -> None:
     """Transfer a subscription to the role that may only write shared tables. Call this in the creating transaction.
 
     PostgreSQL 15 requires the new owner to be a superuser. The temporary promotion is never visible to other sessions.
@@ -348,14 +351,14 @@ def give_to_apply_role(connection: Connection, subscription: str) -> None:
     :raises DatabaseFailure: the role does not exist.
     """
     role = sql.Identifier(APPLY_ROLE)
-    with failures(Sentence("The subscription cannot be transferred to the role %(role)s", role=APPLY_ROLE)):
-        grant_apply(connection)
+    with translate_errors(Sentence("The subscription cannot be transferred to the role %(role)s", role=APPLY_ROLE)):
+        grant_apply_privileges(connection)
         connection.execute(sql.SQL("ALTER ROLE {} SUPERUSER").format(role))
         connection.execute(sql.SQL("ALTER SUBSCRIPTION {} OWNER TO {}").format(sql.Identifier(subscription), role))
         connection.execute(sql.SQL("ALTER ROLE {} NOSUPERUSER").format(role))
 
 
-def grant_apply(connection: Connection) -> None:
+def grant_apply_privileges(connection: Connection) -> None:
     """Grant the apply role access to shared tables, their partitions and the sequences of local columns."""
     role = sql.Identifier(APPLY_ROLE)
     publications = list(PUBLICATIONS)
@@ -371,7 +374,7 @@ def pin_certificate(connection: Connection, pem: str) -> str:
 
     :raises RequestRefused: it is not exactly one certificate.
     """
-    path = data_file(connection, PEER_CERTIFICATE)
+    path = resolve_data_file(connection, PEER_CERTIFICATE)
     content = _parse_single_certificate(pem)
     if read_file(connection, path) != content:
         write_file(connection, path, content)
@@ -386,7 +389,7 @@ def pin_certificate_for_client(pem: str) -> str:
     return f"/proc/self/fd/{descriptor}"
 
 
-def peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, certificate: str) -> str:
+def build_peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, certificate: str) -> str:
     """Return the connection string to the other gateway's database, for subscriptions and for reading.
 
     :param addresses: its addresses in the order in which they are tried: sync, then backup.

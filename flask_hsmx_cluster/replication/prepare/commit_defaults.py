@@ -14,10 +14,10 @@ from psycopg import sql
 from ..postgres.connections import Connection, fetch_one
 
 SETTING: Final = "synchronous_commit"
-#: The server's default.
+#: The server-wide default of ``synchronous_commit``.
 LOCAL: Final = "local"
 _OF_SERVER: Final = "SELECT lower(setting) FROM pg_file_settings WHERE lower(name) = %s ORDER BY seqno DESC"
-#: The database and the role that ``initdb`` has made: the kind of object, its name, the wanted and the present value.
+#: Selects the database and the role that ``initdb`` has created: object kind, name, wanted value and current value.
 _OVERRIDES: Final = b"""
 SELECT kind, name, wanted, (
     SELECT split_part(entry, '=', 2) FROM pg_db_role_setting, unnest(setconfig) AS entry
@@ -34,7 +34,7 @@ def has_default_commit_mode(connection: Connection) -> bool:
 
 
 def set_overrides(connection: Connection) -> None:
-    """Give the database and the administrator their values, unless they have their own."""
+    """Set ``synchronous_commit`` for the host's database and for the administrator, unless they have their own value."""
     for kind, name, wanted, present in connection.execute(_OVERRIDES).fetchall():
         if present is None:
             change = sql.SQL("ALTER {} {} SET synchronous_commit = {}")

@@ -11,22 +11,22 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..postgres.connections import Connection, data_file, fetch_one, file_exists
+from ..postgres.connections import Connection, fetch_one, file_exists, resolve_data_file
 from ..postgres.names import PUBLICATIONS
 from . import server_certificate
-from .access import hba_error, parse_addresses
+from .access import find_hba_error, parse_addresses
 from .prepare import change_settings, reload_until_applied
 from .requirements import (
     PREPARE_REMEDY,
     SETTINGS,
     Setting,
+    build_listen_setting,
     classify_setting,
-    listen_setting,
+    list_required_settings,
     read_settings,
-    required_settings,
 )
 
-#: A lower limit protects the host's disk, so it is not raised.
+#: Settings that are not raised again: a lower limit protects the host's disk.
 _WAL_LIMIT: Final = "max_slot_wal_keep_size"
 # A valid value that waits for a restart is listed as an error too. Reading the files marks it in this session.
 _FILE_ERRORS: Final = b"""SELECT coalesce(sourcefile, current_setting('config_file')), coalesce(sourceline, 0),
@@ -66,7 +66,7 @@ def check_config_files(connection: Connection) -> Iterator[Finding]:
 
 def check_hba_file(connection: Connection) -> Iterator[Finding]:
     """Yield an error in ``pg_hba.conf``."""
-    if error := hba_error(connection):
+    if error := find_hba_error(connection):
         yield _file_error_finding(fetch_one(connection, "SHOW hba_file"), error)
 
 
@@ -82,15 +82,15 @@ def _file_error_finding(path: str, error: str) -> Finding:
     )
 
 
-def alter_system_refused(connection: Connection) -> Iterator[Finding]:
-    """Yield why the commit mode could not be changed. Trying ``ALTER SYSTEM`` would write to the disk each time."""
+def check_alter_system(connection: Connection) -> Iterator[Finding]:
+    """Yield a finding if ``ALTER SYSTEM`` would be refused. It is not tried, because that would write to the disk."""
     if fetch_one(connection, "SELECT current_setting('allow_alter_system', true)") == "off":
         yield Finding(
             "database_configuration",
             Sentence("allow_alter_system is off, so the cluster cannot change the commit mode."),
             Sentence("Remove that line from postgresql.conf. Then run as the user postgres: SELECT pg_reload_conf()"),
         )
-    path = data_file(connection, "postgresql.auto.conf")
+    path = resolve_data_file(connection, "postgresql.auto.conf")
     test = shlex.join(["sh", "-c", 'test -w "${1%/*}" && { test -w "$1" || test ! -e "$1"; }', "sh", path])
     try:
         connection.execute(sql.SQL("COPY (SELECT WHERE false) TO PROGRAM {}").format(sql.Literal(test)))
@@ -103,14 +103,14 @@ def alter_system_refused(connection: Connection) -> Iterator[Finding]:
 
 
 def check_write_settings(connection: Connection, host_role: str) -> Iterator[Finding]:
-    """Yield the host's settings with which its sessions could not write, or would pass the write fence.
+    """Yield findings for host settings that would block its writes or bypass the write fence.
 
     Only the host's own roles block a failover: ``host_role`` and the owners of shared tables.
     """
     parameters = {"host": host_role, "publications": list(PUBLICATIONS)}
     for role, name, value, is_host in connection.execute(_HINDERING_DEFAULTS, parameters, prepare=True).fetchall():
         if name == "default_transaction_read_only" and not is_host:
-            continue  # a role for reports is read-only on purpose
+            continue  # a reporting role is read-only on purpose
         yield Finding(
             "database_session_default",
             Sentence(
@@ -140,18 +140,18 @@ def check_certificate_files(connection: Connection) -> Iterator[Finding]:
         if not file_exists(connection, path):
             yield Finding(
                 "database_configuration",
-                Sentence("%(path)s does not exist.", path=data_file(connection, path)),
+                Sentence("%(path)s does not exist.", path=resolve_data_file(connection, path)),
                 PREPARE_REMEDY,
             )
 
 
 def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]:
-    """Put back the required settings that are wrong now, or would be after a restart; return their names.
+    """Restore the required settings that are wrong now, or would be after a restart; return their names.
 
     :param listen: this gateway's link addresses. Those on which the server listens now must stay.
     """
     present = read_settings(connection)
-    settings = required_settings(connection)
+    settings = list_required_settings(connection)
     wrong = [setting for setting in settings if classify_setting(setting, present) == "wrong"]
     unnamed = [name for name in server_certificate.STANDARD_FILES.settings if not present[name][1]]
     wrong += [setting for setting in settings if setting.name in unnamed]  # see prepare._install_certificate
@@ -162,9 +162,9 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
     addresses = [
         address
         for address in parse_addresses(listen)
-        if listen_setting("", [address]).fits(present["listen_addresses"][0])
+        if build_listen_setting("", [address]).fits(present["listen_addresses"][0])
     ]
-    required = (listen_setting(at_restart["listen_addresses"][0], addresses), *SETTINGS)
+    required = (build_listen_setting(at_restart["listen_addresses"][0], addresses), *SETTINGS)
     wrong += [setting for setting in required if classify_setting(setting, at_restart) == "wrong"]
     values = {setting.name: setting.value for setting in wrong if _may_restore(connection, setting, present)}
     if values:
@@ -179,5 +179,5 @@ def _may_restore(connection: Connection, setting: Setting, present: dict[str, tu
     if setting.name == _WAL_LIMIT:
         return int(present[_WAL_LIMIT][0]) < 0
     if setting.name.startswith("ssl"):  # the server would not start without the files
-        return server_certificate.locate(connection).exist(connection)
+        return server_certificate.locate_certificate(connection).exist(connection)
     return True

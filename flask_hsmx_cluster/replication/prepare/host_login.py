@@ -13,7 +13,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import Finding
 from ..postgres.connections import CONNECT_TIMEOUT_S
 
-#: Refusals that the host meets too. Others may be due to the agent's system user or environment.
+#: Login errors that the host would get too. Others may be due to the agent's system user or environment.
 _REFUSAL: Final = re.compile(
     r"FATAL:\s+((pg_hba.conf rejects|no pg_hba.conf entry|password authentication failed|permission denied for"
     r'|role "[^"]*" is not permitted to log in).{0,200})'
@@ -25,7 +25,7 @@ class HostLogin:
 
     def __init__(self, url: str) -> None:
         self._dsn = re.sub(r"^(postgresql)\+\w+:", r"\1:", url)
-        #: The last attempt showed nothing. The server logs each one, so the next waits until this is cleared.
+        #: The last login test was inconclusive. The server logs each attempt, so no test runs until this is cleared.
         self.inconclusive = False
         self._has_worked = False
 

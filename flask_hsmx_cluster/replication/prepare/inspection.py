@@ -11,15 +11,15 @@ from ...core.rpc.dispatch import handles
 from .. import worker_api
 from ..api import ExpandedScope
 from ..postgres import identity, stored_tables
-from ..postgres.connections import Connection, connect, failures
+from ..postgres.connections import Connection, connect, translate_errors
 from ..scope.scope import Scope
 from . import row_counts, table_checks
 from .prepare import renew_secrets
-from .requirements import survey
+from .requirements import survey_database
 
 
 class DatabaseInspector:
-    """Opens a connection for each request, with the DSN that the request names."""
+    """Answers the agent's requests about the database. Each request opens a connection with its own DSN."""
 
     @handles(worker_api.GetServerInfo)
     def get_server_info(self, request: worker_api.GetServerInfo) -> worker_api.ServerInfo:
@@ -27,7 +27,7 @@ class DatabaseInspector:
             row = connection.execute(
                 "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
             ).fetchone()
-            system = identity.system_id(connection)
+            system = identity.read_system_id(connection)
         assert row is not None
         port, database, version = row
         return {
@@ -41,7 +41,7 @@ class DatabaseInspector:
     @handles(worker_api.SurveyDatabase)
     def survey_database(self, request: worker_api.SurveyDatabase) -> worker_api.SurveyJson:
         with connect(request.dsn) as connection:
-            return survey(connection, Scope.from_json(request.scope), request.listen)
+            return survey_database(connection, Scope.from_json(request.scope), request.listen)
 
     @handles(worker_api.RenewSecrets)
     def renew_secrets(self, request: worker_api.RenewSecrets) -> None:
@@ -56,7 +56,7 @@ class DatabaseInspector:
     @handles(worker_api.GetLayouts)
     def get_layouts(self, request: worker_api.GetLayouts) -> worker_api.LayoutList:
         with _open_scope(request) as (connection, scope):
-            layouts = table_checks.declared_layouts(connection, scope)
+            layouts = table_checks.read_declared_layouts(connection, scope)
         return {"layouts": [layout.to_dict() for name, layout in layouts.items() if name in request.names]}
 
     @handles(worker_api.ExpandScope)
@@ -67,10 +67,10 @@ class DatabaseInspector:
     @handles(worker_api.ListStillShared)
     def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:
         with _open_scope(request) as (connection, scope):
-            return {"tables": stored_tables.still_shared(connection, scope, request.node_id, request.peer_id)}
+            return {"tables": stored_tables.list_still_shared(connection, scope, request.node_id, request.peer_id)}
 
 
 @contextmanager
 def _open_scope(request: worker_api.ScopedLogin) -> Iterator[tuple[Connection, Scope]]:
-    with connect(request.dsn) as connection, failures(Sentence("The shared tables cannot be inspected")):
+    with connect(request.dsn) as connection, translate_errors(Sentence("The shared tables cannot be inspected")):
         yield connection, Scope.from_json(request.scope)

@@ -22,7 +22,7 @@ from ..worker_api import SurveyJson
 SPARE_BYTES = 256 * 1024 * 1024
 #: Timeout of the port probe, s.
 PORT_TIMEOUT_S = 2.0
-#: Tables that are named in one finding, and tables whose layout is asked for.
+#: Maximum number of tables named in one finding, and of tables whose layout is requested.
 MAX_NAMES_SHOWN = 8
 MAX_LAYOUTS = 32
 _MAX_FINDINGS = 500
@@ -39,8 +39,8 @@ class _ReportedFinding(TypedDict):
     blocking: bool
 
 
-class _ReportedFacts(TypedDict):
-    """The bounds of the :class:`SurveyedDatabase` that the other gateway sends."""
+class _ReportedSurvey(TypedDict):
+    """The validation limits of the :class:`SurveyedDatabase` that the peer sends."""
 
     port: PortNumber
     version: Annotated[int, between(0, 10**7)]
@@ -84,12 +84,12 @@ class SurveyedDatabase:
 
     @classmethod
     def from_dict(cls, data: object) -> SurveyedDatabase:
-        """Return facts from their dict form.
+        """Parse a survey from its dict form.
 
-        :raises ValueError: they are malformed.
+        :raises ValueError: it is malformed.
         """
         try:
-            database = read(_ReportedFacts, data)
+            database = read(_ReportedSurvey, data)
         except ValueError as error:
             raise ValueError(f"facts of a database are malformed: {error}") from None
         findings = tuple(Finding(**entry) for entry in database["findings"][:_MAX_FINDINGS])
@@ -105,7 +105,7 @@ class SurveyedDatabase:
 
 
 def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> SurveyedDatabase | None:
-    """Return facts that name the gateway instead of its server.
+    """Return the survey with the gateway's node id in place of the server's system identifier.
 
     Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
     if both gateways report the same.
@@ -113,8 +113,8 @@ def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> Surve
     return None if database is None else replace(database, system=str(int(node_id[:16], 16)))
 
 
-def unreachable_database(error: ClusterError) -> SurveyedDatabase:
-    """Return the facts of a database that does not answer."""
+def build_unreachable_survey(error: ClusterError) -> SurveyedDatabase:
+    """Return the survey of a database that does not answer."""
     finding = Finding(
         "database_silent",
         error.message,
@@ -125,7 +125,7 @@ def unreachable_database(error: ClusterError) -> SurveyedDatabase:
 
 @dataclass(frozen=True)
 class GatewayData:
-    """A gateway's name and database facts.
+    """A gateway's name and database survey.
 
     :param database: None where its database is not prepared, and so not shared.
     """
@@ -211,7 +211,7 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
 
 
 def tables_that_differ(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
-    """Return the tables that both have and that look different, at most :data:`MAX_LAYOUTS`."""
+    """Return the tables whose layouts differ between the gateways, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
     return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
 
@@ -255,7 +255,7 @@ def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterato
 
 
 def listed(names: Sequence[str] | set[str]) -> str:
-    """Return the first few names as a list in words."""
+    """Format the first few names as a readable list."""
     ordered = sorted(name.removeprefix("public.") for name in names)
     first_names = ", ".join(ordered[:MAX_NAMES_SHOWN])
     more = len(ordered) - MAX_NAMES_SHOWN

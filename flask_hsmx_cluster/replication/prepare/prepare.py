@@ -23,12 +23,12 @@ from ..postgres.connections import (
     CONNECT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
-    data_file,
-    failures,
     fetch_one,
     read_file,
     reload_configuration,
     remove_file,
+    resolve_data_file,
+    translate_errors,
     write_file,
 )
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
@@ -36,30 +36,30 @@ from ..storage import archived_copies
 from . import commit_defaults, server_certificate
 from .access import (
     PEER_CERTIFICATE,
-    admitted_addresses,
     parse_addresses,
-    remove_access,
+    read_admitted_addresses,
+    remove_hba_block,
     set_password,
     validate_database_name,
-    write_access,
+    write_hba_block,
 )
 from .requirements import (
     RECEIVER_TIMEOUT,
     ROLE_SETTINGS,
     SETTINGS,
     Setting,
+    build_listen_setting,
     check_server,
     classify_setting,
-    listen_setting,
-    missing_role_settings,
+    find_missing_role_settings,
+    list_required_settings,
     read_settings,
-    required_settings,
 )
-from .server_certificate import CertificateFiles, key_matches_certificate, new_certificate
+from .server_certificate import CertificateFiles, create_certificate, key_matches_certificate
 
 #: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
 ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
-#: The comment on the agent's role has a copy of that file, which a major upgrade leaves behind.
+#: The comment on the agent's role holds a copy of that file, because a major upgrade does not carry the file over.
 _ORIGINALS_COPY = "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_roles WHERE rolname = %s"
 _AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
 #: Versions 0.1 and 0.2 turned this on without need. It makes PostgreSQL 18 log each row that replication changes.
@@ -78,7 +78,7 @@ _ROLES = {
 
 @dataclass(frozen=True)
 class Change:
-    """One change. ``restart`` means that it only takes effect after a restart."""
+    """One change made to the server. ``restart`` means that it only takes effect after a restart."""
 
     what: str
     before: str
@@ -130,9 +130,9 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     reverted = _revert_commit_timestamps(connection, changes)
     _set_commit_defaults(connection, changes)
     restart = _correct_settings(connection, addresses, changes) or reverted
-    make_roles(connection, changes)
-    _save_originals(connection, _load_originals(connection))  # now the role can take its copy
-    if write_access(connection, admitted_addresses(connection) or ()):
+    create_roles(connection, changes)
+    _save_originals(connection, _load_originals(connection))  # the role exists now, so its comment can hold the copy
+    if write_hba_block(connection, read_admitted_addresses(connection) or ()):
         changes.append(
             Change(
                 "pg_hba.conf",
@@ -144,10 +144,10 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
 
 
-def bring_up_to_date(connection: Connection) -> None:
+def upgrade_preparation(connection: Connection) -> None:
     """Update an older version's preparation. Replication needs no restart for that."""
-    make_roles(connection, [])
-    with suppress(DatabaseFailure):  # the audit names a server that refuses ALTER SYSTEM
+    create_roles(connection, [])
+    with suppress(DatabaseFailure):  # the audit reports a server that refuses ALTER SYSTEM
         if originals := _load_originals(connection):
             _save_originals(connection, originals)
         move_certificate(connection)
@@ -162,12 +162,13 @@ def bring_up_to_date(connection: Connection) -> None:
 
 
 def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
-    """Give the server the cluster's certificate, a new one unless it has one; return it."""
-    former = server_certificate.locate(connection)
+    """Install the cluster's certificate on the server, creating it if necessary, and return it."""
+    former = server_certificate.locate_certificate(connection)
     certificate, key = former.read(connection)
-    is_new = not key_matches_certificate(certificate, key)  # also after a crash between writing the two
+    # Also needed after a crash between writing the certificate and the key.
+    is_new = not key_matches_certificate(certificate, key)
     if is_new:
-        certificate, key = new_certificate()
+        certificate, key = create_certificate()
     files = _install_certificate(connection, former, certificate, key)
     if is_new:
         changes.append(Change(files.certificate, "", "a new self-signed certificate, which the other gateway pins"))
@@ -177,8 +178,8 @@ def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
 
 
 def move_certificate(connection: Connection) -> None:
-    """Move the certificate of a prepared server to where a major upgrade keeps it."""
-    if former := server_certificate.configured_files(connection):
+    """Move the certificate of a prepared server to a location that survives a major upgrade."""
+    if former := server_certificate.find_configured_files(connection):
         certificate, key = former.read(connection)
         if key_matches_certificate(certificate, key):
             _install_certificate(connection, former, certificate, key)
@@ -187,7 +188,7 @@ def move_certificate(connection: Connection) -> None:
 def _install_certificate(
     connection: Connection, former: CertificateFiles, certificate: bytes, key: bytes
 ) -> CertificateFiles:
-    files = server_certificate.store(connection, certificate, key)
+    files = server_certificate.store_certificate(connection, certificate, key)
     # PostgreSQL's default names are set too, because pg_upgradecluster overwrites them in postgresql.conf.
     if not files.settings.items() <= _read_auto_conf(connection).items():
         change_settings(connection, files.settings)
@@ -205,11 +206,11 @@ def renew_secrets(connection: Connection, path: Path) -> None:
     stored = Credentials.load(path)
     if stored is None:
         return
-    certificate, key = new_certificate()
-    with failures(Sentence("The database's certificate cannot be renewed")):
+    certificate, key = create_certificate()
+    with translate_errors(Sentence("The database's certificate cannot be renewed")):
         # The server would not start with a mismatched pair. While running, it keeps the old certificate.
         change_settings(connection, {"ssl": "off"})
-        server_certificate.locate(connection).write(connection, certificate, key)
+        server_certificate.locate_certificate(connection).write(connection, certificate, key)
         change_settings(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
@@ -264,15 +265,17 @@ def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> 
         return False
     original = originals.pop(COMMIT_TIMESTAMPS)
     _alter_system(connection, COMMIT_TIMESTAMPS, original)
-    _save_originals(connection, originals)  # from now on the setting is the host's
+    _save_originals(connection, originals)  # from now on the setting belongs to the host
     changes.append(Change(COMMIT_TIMESTAMPS, "on", original or "as in postgresql.conf", restart=True))
     return True
 
 
 def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
     waits = commit_defaults.has_default_commit_mode(connection)
-    if waits or _has_commit_defaults(connection):  # a database that was created anew has lost its value
-        with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)):
+    if waits or _has_commit_defaults(connection):  # a recreated database has lost its setting
+        with translate_errors(
+            Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)
+        ):
             commit_defaults.set_overrides(connection)
     if waits:
         change_settings(connection, {commit_defaults.SETTING: commit_defaults.LOCAL})
@@ -286,18 +289,18 @@ def _has_commit_defaults(connection: Connection) -> bool:
 
 
 def _read_auto_conf(connection: Connection) -> dict[str, str]:
-    with failures(Sentence("PostgreSQL's settings cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's settings cannot be read")):
         return dict(connection.execute(_AUTO_CONF).fetchall())
 
 
 def _load_originals(connection: Connection) -> dict[str, str | None]:
-    content = read_file(connection, data_file(connection, ORIGINAL_SETTINGS))
+    content = read_file(connection, resolve_data_file(connection, ORIGINAL_SETTINGS))
     if content is not None:
         return dict(json.loads(content))
     with suppress(TypeError, ValueError):  # there is no role, or its comment is not the copy
         return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
     present = _read_auto_conf(connection)
-    files = server_certificate.configured_files(connection)
+    files = server_certificate.find_configured_files(connection)
     if files is None:
         return {}
     # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
@@ -307,7 +310,7 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
 
 
 def _save_originals(connection: Connection, former: Mapping[str, str | None]) -> None:
-    path = data_file(connection, ORIGINAL_SETTINGS)
+    path = resolve_data_file(connection, ORIGINAL_SETTINGS)
     content = json.dumps(former, indent=2)
     if read_file(connection, path) != content.encode():
         write_file(connection, path, content.encode())
@@ -317,7 +320,7 @@ def _save_originals(connection: Connection, former: Mapping[str, str | None]) ->
 
 def _alter_system(connection: Connection, name: str, value: str | None) -> None:
     setting = sql.Identifier(name)
-    with failures(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=name)):
+    with translate_errors(Sentence("The PostgreSQL setting %(name)s cannot be changed", name=name)):
         if value is None:
             connection.execute(sql.SQL("ALTER SYSTEM RESET {}").format(setting))
         else:
@@ -328,7 +331,7 @@ def _correct_settings(connection: Connection, listen: Sequence[Address], changes
     """Correct unsuitable settings; return whether a restart is needed."""
     present = read_settings(connection)
     value, waiting = present["listen_addresses"]
-    wanted = [listen_setting(waiting or value, listen), *required_settings(connection)]
+    wanted = [build_listen_setting(waiting or value, listen), *list_required_settings(connection)]
     wrong = [setting for setting in wanted if classify_setting(setting, present) == "wrong"]
     change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
@@ -369,7 +372,7 @@ def _reload_and_wait(connection: Connection) -> None:
 # ---- roles ----
 
 
-def make_roles(connection: Connection, changes: list[Change]) -> None:
+def create_roles(connection: Connection, changes: list[Change]) -> None:
     """Create the cluster's roles, or correct their attributes."""
     right = {
         AGENT_ROLE: "rolcanlogin AND rolsuper",
@@ -377,7 +380,7 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
         APPLY_ROLE: "rolcanlogin AND rolbypassrls AND NOT (rolsuper OR rolreplication OR rolcreaterole OR rolcreatedb)",
     }
     for role, attributes in _ROLES.items():
-        with failures(Sentence("The role %(role)s cannot be created", role=role)):
+        with translate_errors(Sentence("The role %(role)s cannot be created", role=role)):
             good = fetch_one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
             if good:
                 continue
@@ -388,8 +391,8 @@ def make_roles(connection: Connection, changes: list[Change]) -> None:
 
 
 def _correct_role_settings(connection: Connection, changes: list[Change]) -> None:
-    with failures(Sentence("The settings of the cluster's roles cannot be changed")):
-        for role, name in missing_role_settings(connection):
+    with translate_errors(Sentence("The settings of the cluster's roles cannot be changed")):
+        for role, name in find_missing_role_settings(connection):
             value = ROLE_SETTINGS[role][name]
             connection.execute(
                 sql.SQL("ALTER ROLE {} SET {} = {}").format(
@@ -466,10 +469,10 @@ def unprepare(connection: Connection) -> Removal:
     :raises DatabaseFailure: the server refused; a later run continues from there.
     """
     if originals := _load_originals(connection):
-        _save_originals(connection, originals)  # the role may have the only copy
-    files = server_certificate.locate(connection)
+        _save_originals(connection, originals)  # the role's comment may hold the only copy of the original settings
+    files = server_certificate.locate_certificate(connection)
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
-    if remove_access(connection):
+    if remove_hba_block(connection):
         removed.append("pg_hba.conf")
     if commit_defaults.SETTING in originals:
         commit_defaults.reset_overrides(connection)
@@ -478,7 +481,8 @@ def unprepare(connection: Connection) -> Removal:
     # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
     if not server_certificate.is_in_use(connection, files):
         removed += _remove_files(connection, [files.key, files.certificate])
-    removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])  # a rerun needs the last one
+    # A rerun needs ORIGINAL_SETTINGS, so it goes last.
+    removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
     return Removal(
         tuple(removed), tuple(archive["name"] for archive in archived_copies.list_archives(connection)), restart
@@ -487,7 +491,7 @@ def unprepare(connection: Connection) -> Removal:
 
 def _drop_role(connection: Connection, role: str) -> bool:
     """Drop a role and end its sessions. Its archived copies pass to the database's owner."""
-    with failures(Sentence("The role %(role)s cannot be removed", role=role)):
+    with translate_errors(Sentence("The role %(role)s cannot be removed", role=role)):
         if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
             return False
         owner = fetch_one(
@@ -505,4 +509,4 @@ def _drop_role(connection: Connection, role: str) -> bool:
 
 def _remove_files(connection: Connection, names: Sequence[str]) -> list[str]:
     """Remove files of the server, and return those that existed."""
-    return [name for name in names if remove_file(connection, data_file(connection, name))]
+    return [name for name in names if remove_file(connection, resolve_data_file(connection, name))]

@@ -13,12 +13,12 @@ from ...core.i18n.sentence import Sentence
 from ...core.values import Address
 from ...errors import Finding, blocking_first, cause_of
 from ..postgres import disk_space
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from ..scope.scope import Scope
 from ..worker_api import SurveyJson
 from . import server_certificate, table_checks
-from .access import admitted_addresses, parse_addresses
+from .access import parse_addresses, read_admitted_addresses
 
 MIN_VERSION = 15
 #: The newest major version that the tests have run on.
@@ -43,7 +43,7 @@ LEFT JOIN (SELECT DISTINCT ON (1) lower(name) AS name, setting FROM pg_file_sett
 USING (name) WHERE name = ANY(%s)
 """
 _RESTART: Final = Sentence("Restart PostgreSQL, for example: systemctl restart postgresql")
-#: Why there is no socket, by the state of ``listen_addresses``.
+#: The reason for a missing listening socket, by the state of ``listen_addresses``.
 _NOT_LISTENING: Final = {
     "good": Sentence("it was started before that address existed"),
     "waits": Sentence("it has not been restarted since listen_addresses changed"),
@@ -96,7 +96,7 @@ ROLE_SETTINGS = {
         "tcp_keepalives_count": "2",
         **_UNLIMITED,
     },
-    # Its errors are read from the log.
+    # The apply worker's errors are parsed from the server log.
     APPLY_ROLE: {"lc_messages": "C", "log_error_verbosity": "default", "xmloption": "content", **_UNLIMITED},
 }
 #: A sender is silent while it decodes a large unpublished transaction, so a short timeout would restart it endlessly.
@@ -104,7 +104,7 @@ ROLE_SETTINGS = {
 RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 0 < int(present) < 600_000)
 SETTINGS = (
     Setting("wal_level", "logical", _equals("logical"), restart=True),
-    # The longest that an apply worker sleeps after a lost connection.
+    # The maximum time that an apply worker sleeps after a lost connection.
     Setting("wal_retrieve_retry_interval", "100ms", _between(1, 100)),
     Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
     RECEIVER_TIMEOUT,
@@ -126,13 +126,13 @@ SETTINGS = (
 )
 
 
-def required_settings(connection: Connection) -> list[Setting]:
+def list_required_settings(connection: Connection) -> list[Setting]:
     """Return :data:`SETTINGS`, preceded by those that name this server's certificate."""
-    files = server_certificate.locate(connection)
+    files = server_certificate.locate_certificate(connection)
     return [*(Setting(name, value, _equals(value)) for name, value in files.settings.items()), *SETTINGS]
 
 
-def listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
+def build_listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
     """Return ``listen_addresses`` with ``wanted`` added to ``present``."""
     entries = [entry.strip() for entry in present.split(",") if entry.strip()]
 
@@ -152,12 +152,12 @@ def listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
 def read_settings(connection: Connection) -> dict[str, tuple[str, str]]:
     """Return each required setting's effective value (in its base unit) and its value in the configuration files."""
     names = ["listen_addresses", *server_certificate.STANDARD_FILES.settings, *(setting.name for setting in SETTINGS)]
-    with failures(Sentence("PostgreSQL's settings cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's settings cannot be read")):
         return {name: (value, waiting or "") for name, value, waiting in connection.execute(_CONFIGURED, (names,))}
 
 
 def classify_setting(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
-    """Return ``good``, ``waits`` (for a restart) or ``wrong``. A setting unknown to the server is good."""
+    """Return ``good``, ``waits`` (for a restart) or ``wrong``. An unknown setting counts as good."""
     value, waiting = present.get(setting.name, ("", ""))
     if setting.name not in present or _is_acceptable(setting, value):
         return "good"
@@ -208,7 +208,7 @@ def check(
 
 def check_server(connection: Connection) -> Iterator[Finding]:
     """Yield the problems that ``prepare`` cannot fix."""
-    with failures(Sentence("PostgreSQL's version cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's version cannot be read")):
         name = str(fetch_one(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
             yield Finding(
@@ -242,7 +242,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
     """Yield the required settings that are not in force."""
     present = read_settings(connection)
     waiting = []
-    for setting in required_settings(connection):
+    for setting in list_required_settings(connection):
         setting_state = classify_setting(setting, present)
         if setting_state == "waits":
             waiting.append(setting.name)
@@ -313,7 +313,7 @@ def _check_encoding(connection: Connection) -> Iterator[Finding]:
 
 
 def _check_roles(connection: Connection) -> Iterator[Finding]:
-    with failures(Sentence("PostgreSQL's roles cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's roles cannot be read")):
         roles = {
             name: rights
             for name, *rights in connection.execute(
@@ -335,7 +335,7 @@ def _check_roles(connection: Connection) -> Iterator[Finding]:
                 Sentence("The role %(role)s has too many or too few privileges.", role=role),
                 PREPARE_REMEDY,
             )
-    for role, name in missing_role_settings(connection):
+    for role, name in find_missing_role_settings(connection):
         yield Finding(
             "database_role",
             Sentence("The role %(role)s lacks the setting %(name)s.", role=role, name=name),
@@ -343,12 +343,12 @@ def _check_roles(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
-    """Return role and name of each of :data:`ROLE_SETTINGS` that an existing role lacks.
+def find_missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
+    """Return the role and name of each setting in :data:`ROLE_SETTINGS` that an existing role lacks.
 
-    :raises DatabaseFailure: it cannot be read.
+    :raises DatabaseFailure: the catalog cannot be read.
     """
-    with failures(Sentence("PostgreSQL's roles cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's roles cannot be read")):
         names = [name for settings in ROLE_SETTINGS.values() for name in settings]
         known = {name for (name,) in connection.execute(_KNOWN, (names,))}
         present = connection.execute(
@@ -364,11 +364,11 @@ def missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
 
 
 def _check_access(connection: Connection) -> Iterator[Finding]:
-    if admitted_addresses(connection) is None:
+    if read_admitted_addresses(connection) is None:
         yield Finding(
             "database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."), PREPARE_REMEDY
         )
-    with failures(Sentence("pg_hba.conf cannot be checked")):
+    with translate_errors(Sentence("pg_hba.conf cannot be checked")):
         for number, error, address, method in connection.execute(
             "SELECT line_number, error, address, auth_method FROM pg_hba_file_rules WHERE error IS NOT NULL OR "
             "auth_method = 'trust' AND type <> 'local' AND address NOT IN ('127.0.0.1', '::1', 'localhost')"
@@ -402,7 +402,7 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
         yield Finding(
             "database_not_listening",
             Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address, why=cause_of(error)),
-            _listen_remedy(address),
+            _build_listen_remedy(address),
         )
         return
     if answer != b"S":
@@ -411,13 +411,13 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
         )
 
 
-def _listen_remedy(address: Address) -> str:
+def _build_listen_remedy(address: Address) -> str:
     return Sentence(
         "Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.", address=address
     )
 
 
-def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> SurveyJson:
+def survey_database(connection: Connection, scope: Scope, listen: Sequence[str]) -> SurveyJson:
     """Describe the database for the peer before forming a cluster: identity, shared tables and findings.
 
     :param listen: local link addresses.
@@ -430,14 +430,14 @@ def survey(connection: Connection, scope: Scope, listen: Sequence[str]) -> Surve
             "free_bytes": None,
             "findings": [finding.as_dict() for finding in findings],
         }
-    with failures(Sentence("The shared tables cannot be inspected")):
-        layouts = table_checks.declared_layouts(connection, scope)
+    with translate_errors(Sentence("The shared tables cannot be inspected")):
+        layouts = table_checks.read_declared_layouts(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
             for name, declared in table_checks.expand_patterns(connection, scope).digests().items()
         }
-        size = table_checks.shared_bytes(connection, table_checks.present_scope(connection, scope))
-        free = disk_space.free_bytes(fetch_one(connection, "SHOW data_directory"))
+        size = table_checks.measure_shared_bytes(connection, table_checks.restrict_to_existing(connection, scope))
+        free = disk_space.read_free_bytes(fetch_one(connection, "SHOW data_directory"))
     findings = check(connection, scope.shared_names(), parse_addresses(listen), scope)
     return {
         **_read_identity(connection),
@@ -455,7 +455,7 @@ class _ServerIdentity(TypedDict):
 
 
 def _read_identity(connection: Connection) -> _ServerIdentity:
-    with failures(Sentence("PostgreSQL's version cannot be read")):
+    with translate_errors(Sentence("PostgreSQL's version cannot be read")):
         system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
         return {
             "port": int(fetch_one(connection, "SHOW port")),
@@ -470,9 +470,9 @@ def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterato
     for address in parse_addresses(
         [host for host in addresses if _is_unbound(host, port) and _refuses_connections(host, port)]
     ):
-        with failures(Sentence("PostgreSQL's settings cannot be read")):
+        with translate_errors(Sentence("PostgreSQL's settings cannot be read")):
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
-        setting = listen_setting(waiting or present, [address])
+        setting = build_listen_setting(waiting or present, [address])
         setting_state = classify_setting(setting, {setting.name: (present, waiting or "")})
         yield Finding(
             "database_not_listening",
@@ -482,7 +482,7 @@ def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterato
                 address=address,
                 why=_NOT_LISTENING[setting_state],
             ),
-            _listen_remedy(address) if setting_state == "wrong" else _RESTART,
+            _build_listen_remedy(address) if setting_state == "wrong" else _RESTART,
         )
 
 

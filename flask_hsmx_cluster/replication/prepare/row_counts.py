@@ -14,9 +14,9 @@ from ..postgres.connections import Connection
 from ..scope.scope import Scope
 from . import table_checks
 
-#: A larger table is estimated, bytes.
+#: The row count of a table above this size is estimated, bytes.
 MAX_COUNTED_BYTES = 32 * 1024 * 1024
-#: Tables that are left after this time are estimated, s.
+#: Time limit for exact counting, s. The row counts of the remaining tables are estimated.
 COUNT_TIMEOUT_S = 3.0
 
 _STATISTICS: Final = """
@@ -32,28 +32,30 @@ FROM unnest(%s::text[]) AS name, to_regclass(name) AS relation WHERE relation IS
 def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
     """Return the number of rows in each shared table that exists. Its local rows count too."""
     deadline = time.monotonic() + COUNT_TIMEOUT_S
-    tables = table_checks.tables_of(connection, table_checks.present_scope(connection, scope))
+    tables = table_checks.describe_scope_tables(connection, table_checks.restrict_to_existing(connection, scope))
     return {
         f"{table.schema}.{table.name}": sum(
-            _count(connection, table, relation, deadline) for relation in table.relations if not relation.partitioned
+            _count_table_rows(connection, table, relation, deadline)
+            for relation in table.relations
+            if not relation.partitioned
         )
         for table in tables
     }
 
 
-def tables_with_rows(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
-    """Return the quoted names whose table has a row. A table that its owner cannot read is judged by its size."""
+def find_nonempty_tables(connection: Connection, names: Iterable[str]) -> tuple[str, ...]:
+    """Return the quoted names of non-empty tables. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
     has_rows = {name: has_pages for _, name, has_pages in tables}
     for role, oids in owner_rights.group_by_reader(connection, (oid for oid, *_ in tables)).items():
         readable = [name for oid, name, _ in tables if oid in oids]
         tests = (sql.SQL("(SELECT 1 FROM {} LIMIT 1)").format(sql.SQL(name)) for name in readable)
-        query = sql.SQL("SELECT {}").format(owner_rights.read_numbers(connection, role, tests))
+        query = sql.SQL("SELECT {}").format(owner_rights.build_integer_array_sql(connection, role, tests))
         has_rows.update(zip(readable, connection.execute(query).fetchall()[0][0], strict=True))
     return tuple(name for name, has_row in has_rows.items() if has_row)
 
 
-def _count(connection: Connection, table: SharedTable, relation: Relation, deadline: float) -> int:
+def _count_table_rows(connection: Connection, table: SharedTable, relation: Relation, deadline: float) -> int:
     size, estimate = connection.execute(_STATISTICS, (relation.oid,)).fetchall()[0]
     if size == 0:
         return 0

@@ -19,7 +19,15 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import NameOID
 
 from ...errors import ClusterError
-from ..postgres.connections import Connection, DatabaseFailure, data_file, fetch_one, file_exists, read_file, write_file
+from ..postgres.connections import (
+    Connection,
+    DatabaseFailure,
+    fetch_one,
+    file_exists,
+    read_file,
+    resolve_data_file,
+    write_file,
+)
 
 _SUBJECT: Final = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "hsmx_cluster database")])
 _CONFIGURED: Final = """SELECT setting FROM pg_file_settings
@@ -42,7 +50,7 @@ class CertificateFiles:
 
     @property
     def settings(self) -> dict[str, str]:
-        """The settings that make the server use them."""
+        """The server settings that point to these files."""
         return {"ssl_cert_file": self.certificate, "ssl_key_file": self.key}
 
     def exist(self, connection: Connection) -> bool:
@@ -54,32 +62,32 @@ class CertificateFiles:
 
     def write(self, connection: Connection, certificate: bytes, key: bytes) -> None:
         """Write both. The certificate goes first, because it marks the files as the cluster's."""
-        write_file(connection, data_file(connection, self.certificate), certificate)
-        write_file(connection, data_file(connection, self.key), key)
+        write_file(connection, resolve_data_file(connection, self.certificate), certificate)
+        write_file(connection, resolve_data_file(connection, self.key), key)
 
 
 STANDARD_FILES: Final = CertificateFiles("server")
-#: The files of versions 0.1 and 0.2.
+#: The certificate files of versions 0.1 and 0.2.
 LEGACY_FILES: Final = CertificateFiles("hsmx_cluster_server")
 
 
-def configured_files(connection: Connection) -> CertificateFiles | None:
+def find_configured_files(connection: Connection) -> CertificateFiles | None:
     """Return the files that ``postgresql.auto.conf`` names, if they have the cluster's certificate."""
     files = CertificateFiles((fetch_one(connection, _CONFIGURED) or "").removesuffix(".crt"))
-    return files if files.stem and _is_ours(connection, files) else None
+    return files if files.stem and _is_cluster_certificate(connection, files) else None
 
 
-def locate(connection: Connection) -> CertificateFiles:
-    """Return the files that have the cluster's certificate; without one, those that would get it."""
-    if configured := configured_files(connection):
+def locate_certificate(connection: Connection) -> CertificateFiles:
+    """Return the files that hold the cluster's certificate, or else the files where it would be stored."""
+    if configured := find_configured_files(connection):
         return configured
-    places = _candidate_locations(connection)
-    return next((files for files in places if _is_ours(connection, files)), places[0])
+    places = _list_candidate_locations(connection)
+    return next((files for files in places if _is_cluster_certificate(connection, files)), places[0])
 
 
-def store(connection: Connection, certificate: bytes, key: bytes) -> CertificateFiles:
-    """Put a certificate into the best place that the server can write, and return that."""
-    *preferred, last_resort = _candidate_locations(connection)
+def store_certificate(connection: Connection, certificate: bytes, key: bytes) -> CertificateFiles:
+    """Store a certificate in the best location that the server can write to, and return that location."""
+    *preferred, last_resort = _list_candidate_locations(connection)
     for files in preferred:
         with suppress(DatabaseFailure):
             return _store_in(connection, files, certificate, key)
@@ -92,16 +100,16 @@ def _store_in(connection: Connection, files: CertificateFiles, certificate: byte
     return files
 
 
-def _candidate_locations(connection: Connection) -> list[CertificateFiles]:
+def _list_candidate_locations(connection: Connection) -> list[CertificateFiles]:
     """Return the possible places, the best first. If the host has its own ``server.crt``, that stays untouched."""
     beside_data = CertificateFiles(f"{fetch_one(connection, 'SHOW data_directory')}.{LEGACY_FILES.stem}")
     taken = file_exists(connection, STANDARD_FILES.certificate) or file_exists(connection, STANDARD_FILES.key)
-    if taken and not _is_ours(connection, STANDARD_FILES):
+    if taken and not _is_cluster_certificate(connection, STANDARD_FILES):
         return [beside_data, LEGACY_FILES]
     return [STANDARD_FILES, beside_data, LEGACY_FILES]
 
 
-def _is_ours(connection: Connection, files: CertificateFiles) -> bool:
+def _is_cluster_certificate(connection: Connection, files: CertificateFiles) -> bool:
     try:
         return x509.load_pem_x509_certificate(read_file(connection, files.certificate) or b"").subject == _SUBJECT
     except (ClusterError, ValueError):
@@ -110,12 +118,12 @@ def _is_ours(connection: Connection, files: CertificateFiles) -> bool:
 
 def is_in_use(connection: Connection, files: CertificateFiles) -> bool:
     """Return whether the server needs these files to start."""
-    in_force = data_file(connection, fetch_one(connection, "SHOW ssl_cert_file"))
-    same = posixpath.normpath(in_force) == data_file(connection, files.certificate)
+    in_force = resolve_data_file(connection, fetch_one(connection, "SHOW ssl_cert_file"))
+    same = posixpath.normpath(in_force) == resolve_data_file(connection, files.certificate)
     return same and fetch_one(connection, "SHOW ssl") == "on"
 
 
-def new_certificate() -> tuple[bytes, bytes]:
+def create_certificate() -> tuple[bytes, bytes]:
     """Return a self-signed certificate and its key, as PEM.
 
     It is pinned and never expires, so a gateway with a wrong clock still reaches its peer.

@@ -11,13 +11,13 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence, joined
 from ...errors import Finding
 from ..postgres import replica_identity, search_path, stored_tables
-from ..postgres.catalog import Name, SharedTable, TableSpec, describe, published_tables
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..rules import Local, rule_for
 from ..scope.scope import Scope, TableScope
-from ..scope.table_schema import ColumnLayout, Layout, one_line
-from ..storage.migration_state import undeclared_tables
+from ..scope.table_schema import ColumnLayout, Layout, shorten_to_line
+from ..storage.migration_state import list_undeclared_tables
 
 _INHERITANCE: Final = b"""
 SELECT pn.nspname::text, p.relname::text, n.nspname::text, c.relname::text FROM pg_inherits
@@ -33,7 +33,7 @@ SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
 JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
 WHERE t.tgrelid = ANY(%s::oid[]) AND t.tgenabled IN ('A', 'R') AND NOT t.tgisinternal AND n.nspname <> %s
 """
-#: Unlike a table's CHECK, these cannot be suspended while old rows are stored.
+#: Selects NOT VALID constraints that, unlike a table's CHECK, cannot be suspended while old rows are stored.
 _NOT_VALID: Final = b"""
 SELECT CASE contypid WHEN 0 THEN 'TABLE ' || conrelid::regclass ELSE 'DOMAIN ' || contypid::regtype END,
     quote_ident(conname)
@@ -47,7 +47,8 @@ WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.HOS
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """
-#: PostgreSQL runs these with the rights of whoever changes the schema, so :mod:`..postgres.owner_rights` cannot confine them.
+#: Selects event triggers. PostgreSQL runs them as whoever changes the schema, so :mod:`..postgres.owner_rights` cannot
+#: confine them.
 _EVENT_TRIGGERS: Final = b"""
 SELECT evtname::text, p.oid::regprocedure::text FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid
 JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORDER BY 1
@@ -55,19 +56,19 @@ JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORD
 _LARGE_OBJECTS: Final = "SELECT EXISTS (SELECT FROM pg_largeobject_metadata)"
 
 
-def table_specs(scope: Scope) -> list[TableSpec]:
+def build_table_specs(scope: Scope) -> list[TableSpec]:
     """Return the shared tables as they are declared."""
     return [TableSpec(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
 
 
-def tables_of(connection: Connection, scope: Scope) -> list[SharedTable]:
+def describe_scope_tables(connection: Connection, scope: Scope) -> list[SharedTable]:
     """Return the shared tables that exist."""
-    return list(describe(connection, table_specs(scope)).values())
+    return list(describe_tables(connection, build_table_specs(scope)).values())
 
 
 def resolve_schemas(connection: Connection, scope: Scope) -> Scope:
     """Resolve the schemas of a scope's tables, keeping their order."""
-    places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
+    places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
     return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
@@ -76,27 +77,27 @@ def expand_patterns(connection: Connection, declared: Scope) -> Scope:
     if not declared.patterns:
         return declared
     scope = resolve_schemas(connection, declared)
-    known = {(table.schema, table.table) for table in (*scope.tables, *_inheriting_tables(connection, scope))}
+    known = {(table.schema, table.table) for table in (*scope.tables, *_find_inheriting_tables(connection, scope))}
     known |= {(table.schema, table.table) for table in declared.tables}
     return replace(
         declared,
-        tables=(*declared.tables, *stored_tables.tables_matching_patterns(connection, declared, known)),
+        tables=(*declared.tables, *stored_tables.find_tables_matching_patterns(connection, declared, known)),
         patterns=(),
     )
 
 
-def present_scope(connection: Connection, declared: Scope) -> Scope:
+def restrict_to_existing(connection: Connection, declared: Scope) -> Scope:
     """Return the part of a scope that can be shared now.
 
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
     with their table. An inheriting table follows its parent unless it is declared itself.
     """
     scope = resolve_schemas(connection, expand_patterns(connection, declared))
-    scope = Scope((*scope.tables, *_inheriting_tables(connection, scope)))
-    scope = Scope((*scope.tables, *undeclared_tables(connection, scope)))
-    existing = describe(connection, table_specs(scope))
+    scope = Scope((*scope.tables, *_find_inheriting_tables(connection, scope)))
+    scope = Scope((*scope.tables, *list_undeclared_tables(connection, scope)))
+    existing = describe_tables(connection, build_table_specs(scope))
     partitions = {(part.schema, part.name) for table in existing.values() for part in table.partitions}
-    sent = {(table.schema, table.table): table.columns for table in published_tables(connection, PUBLICATIONS)}
+    sent = {(table.schema, table.table): table.columns for table in read_published_tables(connection, PUBLICATIONS)}
     return Scope(
         tuple(
             entry if entry.kind == "local" else _with_current_columns(entry, existing[name], sent.get(name))
@@ -106,7 +107,7 @@ def present_scope(connection: Connection, declared: Scope) -> Scope:
     )
 
 
-def _inheriting_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+def _find_inheriting_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     children: dict[Name, list[Name]] = {}
     for parent_schema, parent_name, schema, name in connection.execute(_INHERITANCE):
         children.setdefault((parent_schema, parent_name), []).append((schema, name))
@@ -133,14 +134,14 @@ def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[
 
 def read_layouts(connection: Connection, tables: Sequence[TableSpec]) -> dict[str, Layout]:
     """Return the layouts of the existing tables by name."""
-    return {layout.name: layout for layout in map(_build_layout, describe(connection, tables).values())}
+    return {layout.name: layout for layout in map(_build_layout, describe_tables(connection, tables).values())}
 
 
-def declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
+def read_declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
     """Return the shared tables' layouts by their declared names."""
     declared = expand_patterns(connection, declared)
     scope = resolve_schemas(connection, declared)
-    by_name = read_layouts(connection, table_specs(scope))
+    by_name = read_layouts(connection, build_table_specs(scope))
     return {
         entry.name: replace(by_name[real.name], name=entry.name)
         for entry, real in zip(declared.tables, scope.tables, strict=True)
@@ -154,19 +155,26 @@ def _build_layout(table: SharedTable) -> Layout:
         f"{table.schema}.{table.name}",
         tuple(
             ColumnLayout(
-                one_line(name), column.declared, name in table.columns, column.required, column.filled, column.generated
+                shorten_to_line(name),
+                column.declared,
+                name in table.columns,
+                column.required,
+                column.filled,
+                column.generated,
             )
             for name, column in table.every.items()
         ),
-        () if table.by_whole_row else table.key,
-        tuple(sorted({one_line(text) for text in (*unique, *table.checks)})),
-        tuple((name, one_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels),
+        () if table.needs_full_identity else table.key,
+        tuple(sorted({shorten_to_line(text) for text in (*unique, *table.checks)})),
+        tuple(
+            (name, shorten_to_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels
+        ),
     )
 
 
-def shared_bytes(connection: Connection, scope: Scope) -> int:
+def measure_shared_bytes(connection: Connection, scope: Scope) -> int:
     """Return the size of the shared tables, including indexes."""
-    oids = [relation.oid for table in tables_of(connection, scope) for relation in table.relations]
+    oids = [relation.oid for table in describe_scope_tables(connection, scope) for relation in table.relations]
     return int(
         fetch_one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0
     )
@@ -178,11 +186,11 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     :param declared: their scope; None if they are fully shared.
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
-    with failures(Sentence("The shared tables cannot be inspected")):
-        shared = tables_of(connection, present_scope(connection, scope))
+    with translate_errors(Sentence("The shared tables cannot be inspected")):
+        shared = describe_scope_tables(connection, restrict_to_existing(connection, scope))
         relations = {(relation.schema, relation.name): relation.oid for table in shared for relation in table.relations}
-        places = search_path.locate(connection, [(table.schema, table.table) for table in scope.tables])
-        yield from (_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
+        places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
+        yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
         for table in shared:
             yield from _check_table(connection, table)
         for owner, name in connection.execute(_NOT_VALID, {"oids": list(relations.values())}).fetchall():
@@ -220,11 +228,11 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
                 Sentence(
                     "The event trigger %(trigger)s runs as a superuser when the agent changes the schema, but its "
                     "function belongs to an ordinary role.",
-                    trigger=one_line(trigger),
+                    trigger=shorten_to_line(trigger),
                 ),
                 Sentence(
                     "Review the function, then run: ALTER FUNCTION %(function)s OWNER TO postgres",
-                    function=one_line(function),
+                    function=shorten_to_line(function),
                 ),
                 blocking=False,
             )
@@ -233,11 +241,11 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
 def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield findings for data outside the scope, which only one gateway would have."""
     yield from declared.findings
-    with failures(Sentence("The database's tables cannot be inspected")):
+    with translate_errors(Sentence("The database's tables cannot be inspected")):
         yield from stored_tables.check_patterns(connection, declared)
-        known = {(table.schema, table.table) for table in present_scope(connection, declared).tables}
+        known = {(table.schema, table.table) for table in restrict_to_existing(connection, declared).tables}
         unknown = [
-            one_line(f"{schema}.{name}")
+            shorten_to_line(f"{schema}.{name}")
             for schema, name in connection.execute(_STORED.encode())
             if (schema, name) not in known and not isinstance(rule_for(name), Local)
         ]
@@ -264,7 +272,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
             )
 
 
-def _missing_table_finding(connection: Connection, schema: str, name: str) -> Finding:
+def _build_missing_table_finding(connection: Connection, schema: str, name: str) -> Finding:
     text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
     remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
     if others := list(search_path.find_tables_named(connection, [name]).get(name, ())):
@@ -293,7 +301,9 @@ def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding
             ),
         )
         return
-    if table.by_whole_row and (columns := replica_identity.columns_ruling_out_full(connection, table)):
+    if table.needs_full_identity and (
+        columns := replica_identity.find_columns_preventing_full_identity(connection, table)
+    ):
         yield Finding(
             "table_identity",
             Sentence(
@@ -305,7 +315,7 @@ def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding
             Sentence("Add a primary key, or a unique constraint on shared NOT NULL columns that is not deferrable."),
         )
     for column in (table.every[shared] for shared in table.columns):
-        if column.name in table.filtered_by and not column.type.portable:
+        if column.name in table.filter_columns and not column.type.portable:
             yield Finding(
                 "table_rows",
                 Sentence(

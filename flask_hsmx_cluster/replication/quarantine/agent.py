@@ -10,7 +10,7 @@ from .archive_requests import ArchiveHandlers
 from .comparison import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers
-from .router import NoDatabase, Router
+from .router import GatewayRouter, NoDatabase
 
 
 def register(agent: Agent) -> None:
@@ -20,7 +20,7 @@ def register(agent: Agent) -> None:
         return
     cluster = agent.cluster
     worker = agent.get(ReplicatorProcess)
-    router = Router(cluster, agent.rpc, worker)
+    router = GatewayRouter(cluster, agent.rpc, worker)
     differences = DifferenceMonitor(cluster, agent.config.state_dir)
     last_report = replication.last_report
     when_shared = replication.when_shared

@@ -24,7 +24,7 @@ from ..storage.quarantine_filter import (
     Values,
 )
 
-#: Most rows in one reply.
+#: Maximum number of rows in one reply.
 MAX_ROWS = 200
 QUARANTINE_TOPIC = Topic("quarantine", Sentence("Open quarantine"), view="quarantine", alarms=("quarantine",))
 
@@ -90,7 +90,7 @@ class Change(TypedDict):
 
 @keeps_unknown_keys
 class ChangeList(TypedDict):
-    """``after`` is the argument that fetches the next page; None on the last page."""
+    """A page of quarantined changes. ``after`` fetches the next page; it is None on the last page."""
 
     rows: list[Change]
     after: int | None
@@ -108,7 +108,10 @@ class ResyncCount(TypedDict):
 
 
 class ChangeCounts(TypedDict):
-    """``total`` changes match the filter. An action on them takes ``affected``, because it takes whole transactions."""
+    """``total`` changes match the filter.
+
+    An action affects ``affected`` changes, because it takes whole transactions.
+    """
 
     total: int
     waiting: int
@@ -127,7 +130,7 @@ class ChangePage(ChangeList, ChangeCounts):
 
 @keeps_unknown_keys
 class ValuePart(TypedDict):
-    """``length`` is that of the whole value, in characters."""
+    """A part of a long column value. ``length`` is that of the whole value, in characters."""
 
     text: str
     length: int
@@ -140,7 +143,10 @@ class Discarded(TypedDict):
 
 @keeps_unknown_keys
 class Reapplied(TypedDict):
-    """The row's ``name`` and the number of ``changes`` in its transaction. Older versions report neither."""
+    """The result of a reapply: the row's ``name``, and the ``changes`` in its transaction.
+
+    Older versions report neither.
+    """
 
     made: bool
     name: NotRequired[str]

@@ -8,11 +8,11 @@ from ...core.rpc.dispatch import handles
 from ...core.store.store import NodeStore
 from ..storage.archive_info import Archive
 from . import api, peer_api, worker_api
-from .router import Router
+from .router import GatewayRouter
 
 
 class ArchiveHandlers:
-    def __init__(self, cluster: Cluster, store: NodeStore, router: Router, worker: worker_api.Worker) -> None:
+    def __init__(self, cluster: Cluster, store: NodeStore, router: GatewayRouter, worker: worker_api.Worker) -> None:
         self._cluster = cluster
         self._store = store
         self._router = router

@@ -40,7 +40,7 @@ _RESOLVABLE_CONFLICTS: Final = frozenset({"reference", "unique", "gone"})
 
 
 class ActiveGateway(Protocol):
-    """See :class:`.ReapplyClient`."""
+    """What a bulk job needs from the active gateway; implemented by :class:`.ReapplyClient`."""
 
     def reapply_changes(self, ids: list[int]) -> ReapplyResults: ...
 
@@ -94,7 +94,7 @@ class BulkJob(BackgroundTask[BulkState]):
                     Sentence("Another bulk action is already running on this quarantine."),
                     Sentence("Wait for it to finish, or stop it."),
                 )
-            total = self._worker.send(worker_api.CountChanges(**_worker_selection(only)))["rows"]
+            total = self._worker.send(worker_api.CountChanges(**_build_worker_selection(only)))["rows"]
             if not total:
                 raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
             self._stopping.clear()
@@ -166,18 +166,20 @@ class BulkJob(BackgroundTask[BulkState]):
         return bool(progressed and _RESOLVABLE_CONFLICTS & set(reasons) and not self._stopping.is_set())
 
     def _await_reapplied(self, ids: list[int]) -> ReapplyResults:
-        """Wait for the active gateway's result, even if the job is stopped: what it applies must be marked."""
+        """Wait for the active gateway's result, even if the job is stopped, because applied changes must be marked."""
         while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
             time.sleep(PAUSE_S)
         if not reply["made"] and not reply["unfit"]:
-            raise no_result_error()
+            raise build_no_result_error()
         return reply
 
     def _read_batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
         """Yield the sizes of transactions by their ids, in the order of their commits, until the job is stopped."""
         position = None
         while not self._stopping.wait(PAUSE_S):
-            page = self._send(worker_api.ListTransactions(position=position, limit=limit, **_worker_selection(only)))
+            page = self._send(
+                worker_api.ListTransactions(position=position, limit=limit, **_build_worker_selection(only))
+            )
             if not page["transactions"]:
                 return
             yield dict(page["transactions"])
@@ -201,7 +203,7 @@ class BulkJob(BackgroundTask[BulkState]):
         self._update(**fields, done=done, unfit=unfit, left_s=self._left_s(done + unfit, self._state["total"]))
 
 
-def _worker_selection(only: Filter) -> _WorkerSelection:
+def _build_worker_selection(only: Filter) -> _WorkerSelection:
     selection = _WorkerSelection(
         state=only.state, table=only.table, batch=only.batch, ids=list(only.ids), upto=only.upto
     )
@@ -212,13 +214,13 @@ def _worker_selection(only: Filter) -> _WorkerSelection:
     return selection
 
 
-def no_result_error() -> RequestRefused:
+def build_no_result_error() -> RequestRefused:
     return RequestRefused(
         Sentence("The active gateway did not report the result of the changes."), Sentence("Try again.")
     )
 
 
-def bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, ...]]:
+def build_bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, ...]]:
     """Return the event for the start or end of a job: kind, severity, text, evidence. It has no row's values."""
     n = f"{state['total'] if state['under_way'] else state['done']:,}"
     kind, started, ended = {

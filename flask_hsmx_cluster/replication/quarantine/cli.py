@@ -15,11 +15,11 @@ from ...core.node.api import GetStatus
 from ...errors import DataConflict, RequestRefused
 from ...settings.api import GetSettings
 from ..api import STATUS, ComparisonResult, RepairSummary
-from ..checks.verdict import overall_verdict, table_verdict
+from ..checks.verdict import judge_all_tables, judge_table
 from ..cli import database
 from ..storage.quarantine_filter import ROW_STATES, Filter
 from . import api, text
-from .export import export_lines
+from .export import generate_export_lines
 
 #: Polling interval for a comparison or a bulk job, s.
 POLL_INTERVAL_S = 0.5
@@ -65,11 +65,11 @@ def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) 
     for table in result["tables"]:
         if table["equal"] and text.is_internal_table(table):
             continue
-        verdict = table_verdict(table)
+        verdict = judge_table(table)
         keys = "; ".join(",".join(key) for key in table["differing"])
         detail = f"({text.describe_table_result(table)})" if verdict == "unknown" else keys
         echo(f"{text.SIGNS[verdict]} {table['table']}: {table['rows']} {detail}".rstrip())
-    if (verdict := overall_verdict(result)) == "different":
+    if (verdict := judge_all_tables(result)) == "different":
         echo("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
     else:
         echo(text.describe_verdict(verdict))
@@ -129,7 +129,7 @@ def quarantine(
     only = Filter(node, "" if state == "all" else state, table, resync, after=after, transaction=transaction or 0)
     if export is None:
         return Output(send(api.ListChanges.matching(only)), _print_page)
-    for line in export_lines(send, only, export):
+    for line in generate_export_lines(send, only, export):
         click.echo(line, nl=False)
     return None
 
@@ -185,7 +185,7 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unp
     They are applied on the active gateway, each with all that was committed together with it. Exits with 1 if there are
     conflicts.
     """
-    _refuse_mixture(row_ids, options)
+    _refuse_ids_with_filter(row_ids, options)
     if len(row_ids) != 1:
         if overwrite:
             raise RequestRefused("--overwrite works on one change at a time.", "Pass exactly one id.")
@@ -208,7 +208,7 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
 
     They are only marked as discarded, each with all that was committed together with it, and can be restored.
     """
-    _refuse_mixture(row_ids, options)
+    _refuse_ids_with_filter(row_ids, options)
     if not row_ids:
         return _run_bulk("discard", row_ids, name, options)
     reply = send(api.DiscardChanges(ids=list(row_ids), node=_find_node_id(name)))
@@ -221,7 +221,7 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
 @_gateway_option
 def restore(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore discarded changes to quarantine."""
-    _refuse_mixture(row_ids, options)
+    _refuse_ids_with_filter(row_ids, options)
     return _run_bulk("restore", row_ids, name, options)
 
 
@@ -235,7 +235,7 @@ def delete(row_ids: tuple[int, ...], state: str | None, name: str, **options: Un
 
     They are removed from the quarantine permanently. Discard a waiting change first.
     """
-    _refuse_mixture(row_ids, options)
+    _refuse_ids_with_filter(row_ids, options)
     return _run_bulk("delete", row_ids, name, options, state or "")
 
 
@@ -243,7 +243,7 @@ def _has_filter(options: _BulkOptions) -> bool:
     return bool(options["everything"] or options["table"] or options["resync"])
 
 
-def _refuse_mixture(row_ids: tuple[int, ...], options: _BulkOptions) -> None:
+def _refuse_ids_with_filter(row_ids: tuple[int, ...], options: _BulkOptions) -> None:
     if row_ids and _has_filter(options):
         raise RequestRefused(
             "Changes cannot be selected both by id and by a filter.", "Pass ids, or use --table, --resync or --all."

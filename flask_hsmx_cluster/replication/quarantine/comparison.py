@@ -19,10 +19,10 @@ from ...core.store.store import NodeStore
 from .. import worker_api
 from ..api import Comparison, ComparisonMode, DatabaseReport
 from ..checks.differences import DifferenceMonitor
-from ..events import events_between
+from ..events import derive_events
 from ..process import ReplicatorProcess
 from . import api, peer_api
-from .router import Router
+from .router import GatewayRouter
 
 EVENTS_INTERVAL_S: Final = 1.0
 
@@ -38,7 +38,7 @@ class ComparisonManager(Manager):
         self,
         cluster: Cluster,
         store: NodeStore,
-        router: Router,
+        router: GatewayRouter,
         worker: ReplicatorProcess,
         differences: DifferenceMonitor,
         last_report: Callable[[], DatabaseReport],
@@ -77,7 +77,7 @@ class ComparisonManager(Manager):
             return Sentence("no report yet")
         previous = self._recorded_report
         self._recorded_report = report
-        events = events_between(previous, report, self._router.peer_name()) if previous is not None else []
+        events = derive_events(previous, report, self._router.peer_name()) if previous is not None else []
         for event in events:
             with user.acting(self._started_by if event.kind.startswith(("verif", "data_repaired")) else ""):
                 self._store.record(event.kind, event.severity, event.text, event.evidence)
@@ -89,7 +89,7 @@ class ComparisonManager(Manager):
         now = boot_time_s()
         following = self._cluster.role() == "passive" and report.get("follows") and not report["following"]["under_way"]
         if self._differences.is_due(bool(following), now) and not report["verify"]["under_way"]:
-            self._differences.note_start(now)
+            self._differences.record_start(now)
             self._start("scheduled")
 
     # -- the operator's requests ------------------------------------------------------------------------------

@@ -16,18 +16,18 @@ from .source import Change
 
 Kind = Literal["changed", "exists", "order", "gone", "unique", "reference", "rule", "trigger", "database", "schema"]
 
-#: SQLSTATEs that say nothing about a change: connection, deadlock, resources, locks, shutdown.
+#: SQLSTATE classes of transient errors: connection, deadlock, resources, locks, shutdown.
 _TRANSIENT: Final = ("08", "25", "40", "53", "55P03", "57", "58", "XX")
-#: Ends a ``seen`` that also overrules the host's checking triggers.
+#: Suffix of a ``seen`` digest that also overrules the host's validating triggers.
 _UNCHECKED: Final = "!"
 
 
 @dataclass(frozen=True)
 class Conflict:
-    """A change that does not fit the active gateway's data.
+    """A quarantined change that conflicts with the active gateway's data.
 
     :param name: its table and label.
-    :param present: the active gateway's row that stands against it.
+    :param present: the active gateway's conflicting row.
     """
 
     kind: Kind
@@ -116,23 +116,23 @@ def has_values(present: Values | None, values: Values | None) -> bool:
 
 def is_transient(error: psycopg.Error) -> bool:
     """Return whether another attempt may succeed. A trigger's refusal is final, except for the write fence's."""
-    if _is_raised(error):
+    if _is_plpgsql_raise(error):
         return isinstance(error, psycopg.errors.ReadOnlySqlTransaction)
     return error.sqlstate is None or error.sqlstate.startswith(_TRANSIENT)
 
 
-def _is_raised(error: psycopg.Error) -> bool:
+def _is_plpgsql_raise(error: psycopg.Error) -> bool:
     """Return whether an error comes from RAISE or ASSERT in PL/pgSQL."""
     return error.diag.source_function in ("exec_stmt_raise", "exec_stmt_assert")
 
 
-class Consent:
-    """What the operator allows for one attempt at one transaction.
+class OverwriteConsent:
+    """The operator's permission to overwrite conflicting rows in one attempt at a transaction.
 
-    Conflicts are shown one at a time. The ``seen`` of each stands for it and for all before it, so nothing is
+    Conflicts are shown one at a time. The ``seen`` digest covers a conflict and all earlier ones, so nothing is
     overwritten that was not shown, or has changed since.
 
-    :param seen: that of the last conflict shown. Without it, ``overwrite`` covers every row.
+    :param seen: the digest of the last conflict shown. Without it, ``overwrite`` covers every row.
     """
 
     def __init__(self, overwrite: bool = False, seen: str = "") -> None:
@@ -144,9 +144,9 @@ class Consent:
         self._first: Conflict | None = None
 
     def require(self, conflict: Conflict) -> None:
-        """Return if the conflict may be overruled, subject to :meth:`confirm`.
+        """Accept a conflict provisionally if the operator allows overwriting; see :meth:`confirm`.
 
-        :raises DataConflict: it may not.
+        :raises DataConflict: overwriting is not allowed.
         """
         digested = json.dumps([self._digest, conflict.change.id, conflict.present], sort_keys=True)
         self._digest = hashlib.sha256(digested.encode()).hexdigest()[:48]
@@ -157,14 +157,14 @@ class Consent:
         self._used_up = self._digest == self._seen
 
     def confirm(self) -> None:
-        """Raise the first overruled conflict, unless the operator has seen them all as they are now."""
+        """Raise the first overruled conflict, unless the operator has seen all conflicts in their current state."""
         if self._first and self._seen and not self._used_up:
             raise self._first.error()
 
     def rejection(self, conflict: Conflict, error: psycopg.Error) -> Conflict:
-        """Return the conflict that the database's refusal of a change amounts to."""
+        """Convert the database's rejection of a change to a conflict."""
         detail = (error.diag.message_detail or error.diag.message_primary or "")[:300]
-        if _is_raised(error) and self.checks:
+        if _is_plpgsql_raise(error) and self.checks:
             self.confirm()
             detail = (error.diag.message_primary or "")[:300]
             return replace(conflict, kind="trigger", detail=detail, seen=self._digest + _UNCHECKED)

@@ -49,7 +49,7 @@ class Send(Protocol):
     def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
 
 
-def export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
+def generate_export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
     """Return the lines of an export. The first page is fetched at once, so errors come before the file begins."""
     only = replace(only, after=0, whole=True)
     changes = _fetch_changes(send, only, send(ListChanges.matching(only)))
@@ -129,7 +129,7 @@ def _format_line(cells: Iterable[object]) -> str:
 
 
 def _format_cell(value: object) -> str:
-    """Return the text of one cell. A guest's text must not steer a terminal, or become a spreadsheet's formula.
+    """Return the text of one CSV cell, escaped against terminal control codes and spreadsheet formulas.
 
     Many spreadsheets split lines at semicolons, whatever the quotes. The escapes are JSON's, so values stay exact.
     """

@@ -10,10 +10,10 @@ from ..scope.secret_columns import is_secret
 from ..storage.quarantine_filter import Values
 from .api import Change
 
-if TYPE_CHECKING:  # the agent and the web app do not load psycopg
+if TYPE_CHECKING:  # imported for type checking only: the agent and the web app do not load psycopg
     from ..postgres.catalog import SharedTable
 
-#: Characters of a label.
+#: Maximum length of a label, characters.
 MAX_LABEL_LENGTH = 80
 #: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
 _NAMES = (
@@ -48,7 +48,9 @@ def choose_label(
     values = dict(key or {})
     for version in versions:
         values |= version or {}
-    labels = (_join_values(values, columns) for columns in (declared, *(_candidate_columns(table) if table else ())))
+    labels = (
+        _join_values(values, columns) for columns in (declared, *(_list_candidate_columns(table) if table else ()))
+    )
     return next(filter(None, labels), _join_values(key or {}, key or ()))
 
 
@@ -61,7 +63,7 @@ def format_row_name(table_name: str, label: str, key: Values | None) -> str:
     return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
-def _candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
+def _list_candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
     """Yield name-like columns, then the unique keys that contain text, the primary key first."""
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]

@@ -23,10 +23,10 @@ from ..checks.differences import DifferenceMonitor
 from ..process import ReplicatorProcess
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter
 from . import api, peer_api, worker_api
-from .bulk import BulkJob, bulk_event
+from .bulk import BulkJob, build_bulk_event
 from .label import format_change_name
 from .reapply_requests import ReapplyClient
-from .router import Router
+from .router import GatewayRouter
 
 #: Interval and timeout of the requests for the peer's quarantine count and findings, s.
 PEER_POLL_INTERVAL_S: Final = 10.0
@@ -36,7 +36,7 @@ EXPIRE_INTERVAL_S: Final = 3600.0
 
 
 class QuarantineManager(Manager):
-    """Passes each request to the gateway that holds the changes. There it is served, and recorded as an event.
+    """Forwards each quarantine request to the gateway that holds the changes, which serves it and records an event.
 
     :param last_report: returns the replicator's last report.
     :param when_shared: calls a function as soon as the database is shared.
@@ -47,7 +47,7 @@ class QuarantineManager(Manager):
         cluster: Cluster,
         store: NodeStore,
         rpc: PeerRPC,
-        router: Router,
+        router: GatewayRouter,
         worker: ReplicatorProcess,
         differences: DifferenceMonitor,
         last_report: Callable[[], DatabaseReport],
@@ -63,7 +63,7 @@ class QuarantineManager(Manager):
         self._when_shared = when_shared
         self._peer_waiting: dict[str, int] = {}  # by node id, so that a new peer starts without a count
         self._active_gateway = ReapplyClient(router, worker)
-        self._bulk = BulkJob(worker, self._active_gateway, lambda state: store.record(*bulk_event(state)))
+        self._bulk = BulkJob(worker, self._active_gateway, lambda state: store.record(*build_bulk_event(state)))
 
     # -- jobs and status --------------------------------------------------------------------------------------
 
@@ -155,7 +155,7 @@ class QuarantineManager(Manager):
                 self._peer_waiting = {only.node: values.read(api.ChangeCounts, page)["waiting"]}
             except ValueError:
                 raise UnreadableReply() from None
-        # The declared reply is that of REST, which offers no page without counts.
+        # The declared reply type is the REST API's, whose pages always have counts.
         return unchecked_reply(request, {**page, "node": only.node or self._cluster.node_id})
 
     @handles(peer_api.PeerListChanges)
@@ -217,7 +217,7 @@ class QuarantineManager(Manager):
                 Sentence("This transaction takes long, and goes on as a bulk action."),
                 Sentence("The Quarantine page shows its result."),
             )
-        # Whoever may view reads the events, so they name no row.
+        # Every viewer can read the events, so they name no row.
         text = Sentence(
             "Quarantined change %(id)s to the table %(table)s was applied again on the active gateway",
             id=request.row_id,
@@ -229,7 +229,7 @@ class QuarantineManager(Manager):
         return {"made": True, "name": format_change_name(change), "changes": size}
 
     def _mark_reapplied(self) -> None:
-        """Mark what an interrupted action has applied, so that no change counts as discarded while it is in effect."""
+        """Mark the changes that an interrupted action has applied, so that none of them can be discarded."""
         with suppress(ClusterError):  # discarding must work without an active gateway
             if marked := self._active_gateway.mark_reapplied():
                 text = Sentence("Quarantined changes applied again: %(n)s", n=f"{marked:,}")
@@ -279,7 +279,7 @@ class QuarantineManager(Manager):
 
 
 def _require_bounded(only: Filter) -> None:
-    """A bulk action needs ``ids`` or ``upto``, or it would take changes that nobody has seen."""
+    """Refuse a bulk action without ``ids`` or ``upto``: it could affect changes that the operator has not seen."""
     if only.ids and (only.table or only.batch or only.row):
         raise RequestRefused(
             Sentence("Changes cannot be selected both by id and by a filter."), Sentence("Leave out one of the two.")

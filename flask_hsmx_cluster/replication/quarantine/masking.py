@@ -19,7 +19,7 @@ from .label import format_change_name
 
 Event = TypeVar("Event", bound=EventJson)
 MASK: Final = "•••"
-#: What comes before a row's name in the events of versions 0.1 and 0.2.
+#: Matches the text before a row's name in the events of versions 0.1 and 0.2.
 _FORMER_REAPPLIED: Final = "The quarantined change to "
 _FORMER_EXAMPLE: Final = re.compile(", for example: |, such as: ")
 _FORMER_KEYS: Final = re.compile(": ")
@@ -67,7 +67,7 @@ def mask_status(status: Status) -> Status:
 
 
 def mask_event(event: Event) -> Event:
-    """Mask an event that a version before 0.3 has recorded. Later ones name no row."""
+    """Mask the row names in an event recorded before version 0.3. Later events name no row."""
     masked = copy(event)
     if event["kind"] == "verify_differs":
         masked["evidence"] = [_mask_keys(line) for line in event["evidence"]]
@@ -81,7 +81,7 @@ def mask_event(event: Event) -> Event:
 
 
 def _mask_keys(line: str) -> str:
-    """Mask a line of evidence that lists keys. All other lines were sentences."""
+    """Mask a line of an event's evidence if it lists row keys."""
     return line if isinstance(line, Sentence) or ": rows that differ: " in line else _mask_after(line, _FORMER_KEYS)
 
 

@@ -20,7 +20,7 @@ from .worker_api import ReapplyProgress, ReapplyResults
 
 #: Timeout of a request that involves the peer's database, s.
 TIMEOUT_S: Final = 20.0
-#: The same for a request that may be sent while one from the peer is being served, s.
+#: Timeout of a request that may be sent while a request from the peer is being served, s.
 NESTED_TIMEOUT_S: Final = TIMEOUT_S / 2
 
 
@@ -33,7 +33,7 @@ class DatabaseSummary(TypedDict):
 
 
 class PeerReport(DatabaseSummary):
-    """Versions before 0.3 keep no ``findings``."""
+    """The peer's database report. Versions before 0.3 send no ``findings``."""
 
     findings: NotRequired[Findings]
 
@@ -43,7 +43,7 @@ class UnmarkedChanges(TypedDict):
 
 
 class OneChange(Arguments):
-    """``seen`` is the digest of the conflict that the operator has agreed to ``overwrite``."""
+    """Names one change to reapply. ``seen`` is the digest of the conflict that the operator agreed to ``overwrite``."""
 
     row_id: Number
     overwrite: bool = False
@@ -63,15 +63,15 @@ class BulkArguments(Arguments):
 
 
 class PeerGetReport(PeerRequest[PeerReport], name="data_look", timeout_s=TIMEOUT_S):
-    """The state of the comparison, and the number of changes in quarantine."""
+    """Ask the peer for the state of the comparison, and the number of changes in quarantine."""
 
 
 class PeerStartComparison(PeerRequest[Comparison], name="data_verify", timeout_s=TIMEOUT_S):
-    """To the passive gateway."""
+    """Ask the passive gateway to start a data comparison."""
 
 
 class PeerStartRepair(PeerRequest[Comparison], name="data_repair", timeout_s=TIMEOUT_S):
-    """To the passive gateway."""
+    """Ask the passive gateway to repair the rows that differ."""
 
 
 # -- the quarantine ---------------------------------------------------------------------------------------------
@@ -114,13 +114,13 @@ class PeerReapplyChange(OneChange, PeerRequest[Reapplied], name="data_reapply", 
 class PeerStartBulkAction(
     BulkArguments, PeerRequest[BulkState], name="data_sweep", timeout_s=TIMEOUT_S, repeatable=False
 ):
-    """For a selection that every version understands."""
+    """Start a bulk action on the peer, with a selection that every version understands."""
 
 
 class PeerStartNarrowBulkAction(
     BulkArguments, PeerRequest[BulkState], name="data_bulk", timeout_s=TIMEOUT_S, repeatable=False
 ):
-    """For a selection by row or state. A version before 0.3 would ignore these, and act on more changes."""
+    """Start a bulk action that selects by row or state. Versions before 0.3 would ignore these filters."""
 
 
 class PeerGetBulkAction(PeerRequest[BulkState], name="data_swept", timeout_s=TIMEOUT_S):
@@ -147,23 +147,23 @@ class ActiveReapplyChanges(
 
 
 class ActiveListUnmarked(PeerRequest[UnmarkedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S):
-    """List the first changes that are in effect, but whose action ended before it marked them."""
+    """List the first changes that were applied, but not marked because their action was interrupted."""
 
 
 class ActiveEndReapply(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
-    """Forget what a finished action has left."""
+    """Release the cached data and the receipts of a finished reapply action."""
 
 
 class LegacyReapplyChange(
     OneChange, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
-    """From or to a version before 0.3, which applies row by row and waits for the result."""
+    """Reapply one change with a version before 0.3, which applies row by row and waits for the result."""
 
 
 class LegacyReapplyChanges(
     ManyChanges, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
-    """From or to a version before 0.3, which applies row by row and waits for the results."""
+    """Reapply several changes with a version before 0.3, which applies row by row and waits for the results."""
 
 
 # -- the archives -----------------------------------------------------------------------------------------------

@@ -12,17 +12,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from ...core.i18n.sentence import Sentence
 from ...errors import Values
 from ..postgres.catalog import Name
-from ..postgres.owner_rights import Owners
+from ..postgres.owner_rights import OwnerTransaction
 from . import label
-from .conflicts import Conflict, Consent, Kind, has_values
+from .conflicts import Conflict, Kind, OverwriteConsent, has_values
 from .source import Change
-from .target import Key, Row, Target
+from .target import Key, Row, TargetTable
 
-Targets = Mapping[Name, Target]
+Targets = Mapping[Name, TargetTable]
 
 
 def make_conflict(
-    kind: Kind, target: Target, change: Change, present: Values | None = None, detail: str = ""
+    kind: Kind, target: TargetTable, change: Change, present: Values | None = None, detail: str = ""
 ) -> Conflict:
     known_as = label.choose_label(
         target.declared.label, target.table, change.key, [present, change.base, change.new_row]
@@ -30,23 +30,25 @@ def make_conflict(
     return Conflict(kind, change, f"{change.table_name} {known_as}".rstrip(), present, detail)
 
 
-def target_of(targets: Targets, change: Change) -> Target:
+def get_target(targets: Targets, change: Change) -> TargetTable:
     return targets[change.schema_name, change.table_name]
 
 
-class Plan:
-    """The rows that some changes touch, locked, and as they will be after the transactions added so far.
+class ReapplyPlan:
+    """Tracks the locked rows that some changes affect, and their state after the transactions added so far.
 
     :param applied: the ids of changes that are in effect, but not marked so.
     """
 
-    def __init__(self, targets: Targets, owners: Owners, changes: Iterable[Change], applied: set[int]) -> None:
+    def __init__(
+        self, targets: Targets, owners: OwnerTransaction, changes: Iterable[Change], applied: set[int]
+    ) -> None:
         self._targets = targets
         self._applied = applied
         self._adding: set[int] = set()
-        keys: dict[Target, set[Key]] = defaultdict(set)
+        keys: dict[TargetTable, set[Key]] = defaultdict(set)
         for change in changes:
-            target = target_of(targets, change)
+            target = get_target(targets, change)
             key = change.key or {}
             needs_row = change.operation != "insert" or target.is_unique(key)
             if key and needs_row and key.keys() <= set(target.table.columns):
@@ -56,14 +58,16 @@ class Plan:
             for target, wanted in keys.items()
             for key, rows in target.lock(owners.of(target.table.oid, target.search_path), wanted).items()
         }
-        # The first map has what the transaction that is being added does.
-        self._rows: ChainMap[tuple[Target, Key], list[Row]] = ChainMap({}, planned)
+        # The first map holds the effects of the transaction that is being added.
+        self._rows: ChainMap[tuple[TargetTable, Key], list[Row]] = ChainMap({}, planned)
 
-    def add(self, changes: Sequence[Change], consent: Consent, *, whole: bool) -> list[tuple[Target, str]]:
+    def add(
+        self, changes: Sequence[Change], consent: OverwriteConsent, *, whole: bool
+    ) -> list[tuple[TargetTable, str]]:
         """Return the statements of a transaction's changes.
 
-        :param whole: it has no other changes.
-        :raises DataConflict: one does not fit. The plan is then as before.
+        :param whole: these are all changes of the transaction.
+        :raises DataConflict: a change conflicts. The plan is then unchanged.
         """
         pending, planned = self._rows.maps
         only_deletes = whole and all(change.operation == "delete" for change in changes)
@@ -71,7 +75,7 @@ class Plan:
         self._adding.clear()
         statements = []
         for change in changes:
-            target = target_of(self._targets, change)
+            target = get_target(self._targets, change)
             if statement := self._add(target, change, consent, only_deletes):
                 statements.append((target, statement))
             self._adding.add(change.id)
@@ -79,7 +83,7 @@ class Plan:
         self._applied |= self._adding
         return statements
 
-    def _add(self, target: Target, change: Change, consent: Consent, only_deletes: bool) -> str:
+    def _add(self, target: TargetTable, change: Change, consent: OverwriteConsent, only_deletes: bool) -> str:
         key = change.key or {}
         new = change.new_row or {}
         if missing := sorted((key.keys() | new.keys()).difference(target.table.columns)):
@@ -107,9 +111,9 @@ class Plan:
         return target.update(row, differing) if differing else ""
 
     def _find_conflict_kind(
-        self, target: Target, change: Change, present: Values | None, only_deletes: bool
+        self, target: TargetTable, change: Change, present: Values | None, only_deletes: bool
     ) -> Kind | None:
-        """Return why a change does not fit a row."""
+        """Return the kind of conflict between a change and a row."""
         if change.compared and has_values(present, change.new_row):
             return None
         if change.operation == "insert":
@@ -117,13 +121,13 @@ class Plan:
         if change.waits_for and change.waits_for not in self._applied and change.waits_for not in self._adding:
             return "order"
         if present is None:
-            # Whatever else the transaction did, such as a refund, the other deletion may have done too.
+            # The peer's deletion may already have had the same side effects as this transaction, such as a refund.
             harmless = change.operation == "delete" and only_deletes and target.table.key
             return None if harmless else "changed"
         return None if has_values(present, change.base) else "changed"
 
-    def _remove_row(self, target: Target, change: Change) -> Row | None:
-        """Remove the row that a change is about from the plan, and return it."""
+    def _remove_row(self, target: TargetTable, change: Change) -> Row | None:
+        """Remove the row that a change affects from the plan, and return it."""
         key = change.key or {}
         if change.operation == "insert" and not target.is_unique(key):
             return None
@@ -135,8 +139,8 @@ class Plan:
         self._rows[place] = rows
         return row
 
-    def _put_row(self, target: Target, key: Iterable[str], row: Row) -> None:
-        """Add a row. Rows with a place come first, so that no statement for another row can take one of them."""
+    def _put_row(self, target: TargetTable, key: Iterable[str], row: Row) -> None:
+        """Add a row to the plan. Rows with a known ctid come first, so that no other row's statement can match them."""
         place = (target, tuple((name, row.values.get(name)) for name in key))
         rows = self._rows.get(place, [])
         self._rows[place] = [row, *rows] if row.place else [*rows, row]

@@ -16,16 +16,16 @@ import psycopg
 from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, DataConflict, RequestRefused
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, TableSpec, describe
-from ..postgres.connections import failures
-from ..postgres.owner_rights import Owner, Owners
+from ..postgres.catalog import Name, TableSpec, describe_tables
+from ..postgres.connections import translate_errors
+from ..postgres.owner_rights import OwnerSession, OwnerTransaction
 from ..scope.scope import Scope
-from .conflicts import Conflict, Consent, is_transient
-from .plan import Plan, make_conflict, target_of
+from .conflicts import Conflict, OverwriteConsent, is_transient
+from .plan import ReapplyPlan, get_target, make_conflict
 from .receipts import Receipts
 from .replay_mode import replay_mode
-from .source import Change, Source, Transaction, fits_in_memory
-from .target import CHECK_DEFERRED, Target, run_as_owner
+from .source import Change, QuarantineReader, Transaction, fits_in_memory
+from .target import CHECK_DEFERRED, TargetTable, run_as_owner
 
 _SETTINGS: Final = """
 SET CONSTRAINTS ALL DEFERRED;
@@ -47,31 +47,31 @@ class Reapplier:
     :param active_id: the active gateway's node id.
     """
 
-    def __init__(self, source: Source, receipts: Receipts, scope: Scope, active_id: str) -> None:
+    def __init__(self, source: QuarantineReader, receipts: Receipts, scope: Scope, active_id: str) -> None:
         self._source = source
         self._receipts = receipts
         self._active = receipts.active
         self._scope = scope
         self._active_id = active_id
-        self._targets: dict[Name, Target] = {}
+        self._targets: dict[Name, TargetTable] = {}
         self._applied: set[int] = set()
         self._loaded: Mapping[int, Change] = {}
 
     def apply(self, ids: Sequence[int], *, overwrite: bool = False, seen: str = "") -> Outcomes:
         """Apply the transactions of these changes, in the order of their commits. Repeating this is harmless.
 
-        :param overwrite: with ``seen``, what the operator allows for a single transaction; see :class:`.Consent`.
+        :param overwrite: with ``seen``, what the operator allows for a single transaction; see :class:`.OverwriteConsent`.
         :raises DatabaseFailure: another attempt may succeed, for example when this gateway may write again.
         """
         outcomes: Outcomes = {
             row_id: RequestRefused(Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id))
             for row_id in ids
         }
-        with failures(Sentence("The change cannot be applied again")):
+        with translate_errors(Sentence("The change cannot be applied again")):
             self._applied = self._receipts.reconcile(self._source.connection)
             pending = []
             for transaction in self._source.transactions(ids):
-                outcomes |= {row_id: _refusal_for_state(state) for row_id, state in transaction.requested.items()}
+                outcomes |= {row_id: _build_state_refusal(state) for row_id, state in transaction.requested.items()}
                 transaction.requested = {key: state for key, state in transaction.requested.items() if state == "kept"}
                 transaction.sizes = {key: size for key, size in transaction.sizes.items() if key not in self._applied}
                 if transaction.requested and transaction.sizes:
@@ -96,15 +96,15 @@ class Reapplier:
             remedy = Sentence("Export the row and enter it again.")
             if declared is None or declared.kind == "local":
                 raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=name[1]), remedy)
-            table = describe(self._active, [TableSpec(*name)]).get(name)
+            table = describe_tables(self._active, [TableSpec(*name)]).get(name)
             if table is None:
                 detail = Sentence("the table no longer exists")
                 message = Sentence("%(name)s no longer fits the table: %(detail)s", name=name[1], detail=detail)
                 raise DataConflict(message, remedy, kind="schema")
-            self._targets[name] = Target(self._active, table, declared)
+            self._targets[name] = TargetTable(self._active, table, declared)
 
     def _apply(self, group: Sequence[Transaction], overwrite: bool, seen: str) -> Outcomes:
-        consent = Consent(overwrite, seen)
+        consent = OverwriteConsent(overwrite, seen)
         try:
             return self._commit(group, consent)
         except DataConflict as error:
@@ -121,8 +121,8 @@ class Reapplier:
                 rejection = unconfirmed
             return dict.fromkeys(group[0].requested, rejection)
 
-    def _commit(self, group: Sequence[Transaction], consent: Consent) -> Outcomes:
-        """Apply those transactions of a group that fit, in one commit.
+    def _commit(self, group: Sequence[Transaction], consent: OverwriteConsent) -> Outcomes:
+        """Apply the conflict-free transactions of a group in one commit.
 
         :raises DataConflict: the group has one transaction, which does not fit.
         """
@@ -138,8 +138,8 @@ class Reapplier:
             self._active.execute(_SETTINGS)
             owner_of = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
             for chunk in self._load_chunks(group):
-                plan = Plan(targets, owners, (change for _, changes in chunk for change in changes), applied)
-                script: list[tuple[Owner | None, str]] = []
+                plan = ReapplyPlan(targets, owners, (change for _, changes in chunk for change in changes), applied)
+                script: list[tuple[OwnerSession | None, str]] = []
                 for transaction, changes in chunk:
                     try:
                         statements = plan.add(changes, consent, whole=len(changes) == len(transaction.sizes))
@@ -160,8 +160,8 @@ class Reapplier:
         self._applied = applied
         return outcomes
 
-    def _run(self, owners: Owners, script: Sequence[tuple[Owner | None, str]]) -> None:
-        """Run statements as their owners. One without an owner is a check that concerns several."""
+    def _run(self, owners: OwnerTransaction, script: Sequence[tuple[OwnerSession | None, str]]) -> None:
+        """Run statements as their tables' owners. A statement without an owner is a check across several tables."""
         for owner, steps in groupby(script, key=lambda step: step[0]):
             if owner:
                 run_as_owner(owner, (statement for _, statement in steps))
@@ -179,19 +179,19 @@ class Reapplier:
             yield [(transaction, self._load(list(transaction.sizes))) for transaction in group]
 
     def _load(self, ids: Sequence[int]) -> list[Change]:
-        """Return changes as the active gateway would store them. The last ones read serve further attempts."""
+        """Return changes as the active gateway would store them. The last result is cached for retries."""
         if not all(row_id in self._loaded for row_id in ids):
-            with failures(Sentence("The quarantine cannot be read")):
+            with translate_errors(Sentence("The quarantine cannot be read")):
                 self._loaded = self._source.changes(ids)
             for change in self._loaded.values():
-                declared = target_of(self._targets, change).declared
+                declared = get_target(self._targets, change).declared
                 if declared.mirrored and change.source_node != self._active_id:
-                    change.new_row = change.new_row and declared.as_peer_sees(change.new_row)
-                    change.base = change.base and declared.as_peer_sees(change.base)
+                    change.new_row = change.new_row and declared.mirror_row(change.new_row)
+                    change.base = change.base and declared.mirror_row(change.base)
         return [self._loaded[row_id] for row_id in ids]
 
     def _find_rejected_change(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
-        """Return the change that an error is most likely about, with the row that has its unique value already."""
+        """Return the change that most likely caused an error, and the existing row that has the same unique value."""
         changes = [change for change in self._loaded.values() if change.id in transaction.sizes]
         changes = sorted(changes or self._load(next(transaction.chunks())), key=lambda change: change.id)
         for name in transaction.tables:
@@ -202,12 +202,12 @@ class Reapplier:
                     if duplicate := self._find_unique_conflict(target, candidates, error.diag.constraint_name):
                         return duplicate
                 return make_conflict("database", target, candidates[0])
-        return make_conflict("database", target_of(self._targets, changes[0]), changes[0])
+        return make_conflict("database", get_target(self._targets, changes[0]), changes[0])
 
     def _find_unique_conflict(
-        self, target: Target, changes: Sequence[Change], index_name: str | None
+        self, target: TargetTable, changes: Sequence[Change], index_name: str | None
     ) -> Conflict | None:
-        """Return the first change whose value in a unique index belongs to a row that no change is about."""
+        """Return the first change whose unique value is already used by a row that no change affects."""
         indexes = (index for relation in target.table.relations for index in relation.indexes)
         columns = next((index.columns for index in indexes if index.name == index_name and index.plain), ())
         wanted = {
@@ -225,7 +225,7 @@ class Reapplier:
         return None
 
 
-def _refusal_for_state(state: str) -> RequestRefused | None:
+def _build_state_refusal(state: str) -> RequestRefused | None:
     if state == "reapplied":
         return RequestRefused(Sentence("This change has already been applied again."))
     if state == "discarded":

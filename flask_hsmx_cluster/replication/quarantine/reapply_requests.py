@@ -13,8 +13,8 @@ from ...core.node.peer import UnreadableReply
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
 from . import peer_api, worker_api
-from .bulk import PAUSE_S, no_result_error
-from .router import Router
+from .bulk import PAUSE_S, build_no_result_error
+from .router import GatewayRouter
 from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
 
 #: How long one request waits for the replicator to apply transactions, s.
@@ -26,9 +26,9 @@ LEGACY_BATCH_ROWS: Final = 100
 
 
 class ReapplyClient:
-    """Has the active gateway apply changes from this gateway's quarantine."""
+    """Asks the active gateway to apply changes from this gateway's quarantine."""
 
-    def __init__(self, router: Router, worker: Worker) -> None:
+    def __init__(self, router: GatewayRouter, worker: Worker) -> None:
         self._router = router
         self._worker = worker
 
@@ -50,7 +50,7 @@ class ReapplyClient:
     def reapply_changes(self, ids: list[int]) -> ReapplyResults:
         """Apply the transactions of these changes. The caller marks them. The results may cover the first ones only."""
         try:
-            return _checked(self._router.send_to_active(peer_api.ActiveReapplyChanges(ids=ids)), ids)
+            return _validate_results(self._router.send_to_active(peer_api.ActiveReapplyChanges(ids=ids)), ids)
         except UnknownRequest:
             return self._reapply_row_by_row(ids[0])
 
@@ -60,7 +60,7 @@ class ReapplyClient:
         return self._mark_transactions(ids) if ids else 0
 
     def end_reapply(self) -> None:
-        with suppress(ClusterError):  # the active gateway also does it every hour
+        with suppress(ClusterError):  # the active gateway also cleans up every hour
             self._router.send_to_active(peer_api.ActiveEndReapply())
 
     def _await_reapplied(self, change: peer_api.OneChange) -> bool:
@@ -77,13 +77,13 @@ class ReapplyClient:
         after = 0
         rejections: list[Rejection] = []
         while ids := self._list_change_ids(transaction, after):
-            results = _checked(self._router.send_to_active(peer_api.LegacyReapplyChanges(ids=ids)), ids)
+            results = _validate_results(self._router.send_to_active(peer_api.LegacyReapplyChanges(ids=ids)), ids)
             if not results["made"] and not results["unfit"]:
-                raise no_result_error()
+                raise build_no_result_error()
             self._mark_changes(results["made"])
             if results["unfit"] and not rejections:
                 rejections.append({**results["unfit"][0], "id": transaction})
-            after = max(_answered_ids(results))
+            after = max(_list_answered_ids(results))
         return {"made": [] if rejections else [transaction], "unfit": rejections}
 
     def _list_change_ids(self, transaction: int, after: int) -> list[int]:
@@ -97,18 +97,18 @@ class ReapplyClient:
         return self._worker.send(worker_api.MarkChanges(ids=ids, before="kept", after="reapplied"))["marked"]
 
 
-def _answered_ids(results: ReapplyResults) -> set[int]:
+def _list_answered_ids(results: ReapplyResults) -> set[int]:
     return {*results["made"], *(rejection["id"] for rejection in results["unfit"])}
 
 
-def _checked(results: ReapplyResults, requested_ids: list[int]) -> ReapplyResults:
-    if not _answered_ids(results) <= set(requested_ids):
+def _validate_results(results: ReapplyResults, requested_ids: list[int]) -> ReapplyResults:
+    if not _list_answered_ids(results) <= set(requested_ids):
         raise UnreadableReply()
     return results
 
 
 class ReapplyHandlers:
-    """On the active gateway. A request with a ``sender`` is about the peer's quarantine, any other about its own."""
+    """Serves reapply requests on the active gateway. With a ``sender`` they concern the peer's quarantine."""
 
     def __init__(self, cluster: Cluster, worker: Worker) -> None:
         self._cluster = cluster

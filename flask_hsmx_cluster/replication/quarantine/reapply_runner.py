@@ -19,7 +19,7 @@ from ..postgres.connections import Connection
 from . import worker_api
 from .reapply import Outcomes, Reapplier
 from .receipts import Receipts
-from .source import CHUNK_ROWS, Chain, Source
+from .source import CHUNK_ROWS, QuarantineReader, RowChangeChain
 
 
 class _Job(NamedTuple):
@@ -30,7 +30,7 @@ class _Job(NamedTuple):
 
 
 class ReapplyRunner:
-    """Serves one request at a time. ``on_peer`` means that the changes are in the peer's quarantine.
+    """Applies quarantined changes, one request at a time. ``on_peer`` means that they are in the peer's quarantine.
 
     Without ``wait_s`` a request waits for its result, as the agents of versions before 0.3 expect.
 
@@ -47,7 +47,7 @@ class ReapplyRunner:
         self._setup = setup
         self._open_peer = open_peer
         self._running: tuple[_Job, Future[Outcomes]] | None = None
-        self._chains: dict[str, Chain] = {}
+        self._chains: dict[str, RowChangeChain] = {}
 
     @handles(worker_api.WorkerReapplyChange)
     def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
@@ -95,7 +95,7 @@ class ReapplyRunner:
             return receipts.reconcile(source.connection)
 
     def _await_outcomes(self, job: _Job, wait_s: float | None) -> Outcomes | None:
-        """Return the result of a job, or None if it takes longer. It is started once no other one is running."""
+        """Return the result of a job, or None if it is still running. The job starts once no other job is running."""
         if self._running and self._running[0] != job:
             if not wait([self._running[1]], wait_s).done:
                 return None
@@ -124,7 +124,7 @@ class ReapplyRunner:
         return Receipts(active, setup.peer_id if on_peer else setup.node_id)
 
     @contextmanager
-    def _open_source(self, on_peer: bool) -> Iterator[Source]:
-        """Give a quarantine on a connection of its own: the other one runs the host's code."""
+    def _open_source(self, on_peer: bool) -> Iterator[QuarantineReader]:
+        """Open a quarantine on a separate connection, because the applying connection runs the host's code."""
         with self._open_peer() if on_peer else self._open_own() as connection:
-            yield Source(connection, self._chains)
+            yield QuarantineReader(connection, self._chains)

@@ -24,7 +24,7 @@ FROM unnest(%s::text[], %s::text[], %s::bigint[], %s::bigint[]) AS run (name, ba
 
 @dataclass(frozen=True)
 class Receipts:
-    """The receipts for one gateway's quarantine.
+    """Records on the active gateway which quarantined changes were applied, so that none is applied twice.
 
     :param active: the active gateway's database.
     :param holder: the node id of the gateway that has the quarantine.
@@ -41,7 +41,7 @@ class Receipts:
         return fetch_one(self.active, _LIST, self._prefix) is not None
 
     def add(self, changes: Iterable[tuple[str, int]]) -> None:
-        """Note changes, each given by its batch and id, in the current transaction."""
+        """Record receipts for changes, each given by its batch and id, in the current transaction."""
         runs: dict[str, int] = {}
         name = ""
         expected = None

@@ -20,7 +20,7 @@ from psycopg import sql
 
 from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection
-from ..postgres.row_sql import listed
+from ..postgres.row_sql import join_with_commas
 from ..scope.scope import Scope
 
 _TRIGGERS: Final = """
@@ -69,7 +69,7 @@ class _Trigger(NamedTuple):
 
 
 def is_check_only(source: str) -> bool:
-    """Return whether a PL/pgSQL trigger function neither writes nor changes its row. If in doubt, it does."""
+    """Return whether a PL/pgSQL trigger function neither writes nor changes its row; False if in doubt."""
     code = " ".join(_NOT_CODE.sub(" ", source.lower()).replace('"', "").split())
     return bool(code) and not _ACTS.search(code)
 
@@ -82,8 +82,9 @@ def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope,
     :return: whether anything may be deferred.
     """
     relations = [relation.oid for table in tables for relation in table.relations]
-    names = listed(table.only for table in tables)
-    active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))  # no trigger comes or goes from now on
+    names = join_with_commas(table.only for table in tables)
+    # No trigger can be created or dropped from now on.
+    active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))
     pairs = list(_read_triggers(active, relations, scope, checks))
     changed = [(usual, replaying) for usual, replaying in pairs if usual != replaying]
     rules = active.execute(_RULES, (relations,)).fetchall()
@@ -100,7 +101,7 @@ def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope,
 def _read_triggers(
     active: Connection, relations: list[int], scope: Scope, checks: bool
 ) -> Iterator[tuple[_Trigger, _Trigger]]:
-    """Yield each trigger as it is, and as it has to be for a replay."""
+    """Yield each trigger's current enabled state, and the state that a replay needs."""
     for row in active.execute(_TRIGGERS, (relations,)).fetchall():
         usual = _Trigger(*row[:4])
         internal, function, source, other_schema, other_table, no_action = row[4:]

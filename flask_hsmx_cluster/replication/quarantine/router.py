@@ -14,8 +14,8 @@ from ..process import ReplicatorProcess
 from . import api
 
 
-class Router:
-    """A request to this gateway goes to the handler that also serves the peer. It then has no ``sender``."""
+class GatewayRouter:
+    """Sends a request to the right gateway. A local request uses the peer request's handler, without a ``sender``."""
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
         self._cluster = cluster
@@ -35,7 +35,7 @@ class Router:
         try:
             return self._rpc.send(request)
         except ClusterError as error:
-            if not isinstance(error, PeerUnavailable):  # the peer's fault would read as this gateway's
+            if not isinstance(error, PeerUnavailable):  # otherwise the peer's error would look like this gateway's
                 error.message = Sentence("%(peer)s reports: %(text)s", peer=self.peer_name(), text=error.message)
             raise
 
@@ -64,11 +64,11 @@ class Router:
 
     def _require_shared(self) -> None:
         if not self._worker.shared:
-            raise _not_shared_error()
+            raise _build_not_shared_error()
 
 
 class NoDatabase:
-    """Answers the operator on a gateway that runs without a replicator. One method refuses requests of every type."""
+    """Refuses all quarantine requests on a gateway that runs without a replicator."""
 
     @mark(api.StartComparison)
     @mark(api.StartRepair)
@@ -84,10 +84,10 @@ class NoDatabase:
     @mark(api.ListArchives)
     @mark(api.DeleteArchive)
     def refuse(self) -> NoReturn:
-        raise _not_shared_error()
+        raise _build_not_shared_error()
 
 
-def _not_shared_error() -> RequestRefused:
+def _build_not_shared_error() -> RequestRefused:
     return RequestRefused(
         Sentence("This gateway's database is not shared."), Sentence("Run `flask cluster database prepare` as root.")
     )

@@ -17,7 +17,7 @@ from ...errors import RequestRefused, Values
 from ..postgres.connections import Connection, fetch_one
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
 from ..storage.quarantine_store import NEW_KEY
-from .transactions import members_query
+from .transactions import build_members_query
 
 #: Changes, and their stored bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
@@ -26,7 +26,7 @@ CHUNK_BYTES: Final = 2 << 20
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
-FROM {members_query("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
+FROM {build_members_query("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
@@ -49,7 +49,7 @@ _RESYNCING: Final = "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key WHERE bat
 class Change:
     """One quarantined change.
 
-    :param base: as far as it is known.
+    :param base: the row before the change, as far as it is known.
     :param waits_for: the id of the row's previous change, if that one is neither applied nor discarded.
     """
 
@@ -69,7 +69,7 @@ class Change:
 
     @property
     def compared(self) -> bool:
-        """Whether it was found by comparison. It then stands for a row's state, not for something that happened."""
+        """Whether the change was found by comparison. It then describes a row's state, not an actual write."""
         return self.note == FOUND_BY_COMPARISON
 
 
@@ -104,7 +104,7 @@ def fits_in_memory(rows: int, size: int) -> bool:
     return rows <= CHUNK_ROWS and size <= CHUNK_BYTES
 
 
-class Chain:
+class RowChangeChain:
     """The previous change of the same row, for each change of one resync. Reading it once keeps a job linear."""
 
     def __init__(self, source: Connection, batch: str) -> None:
@@ -122,13 +122,13 @@ class Chain:
         return self._previous[place] if place < len(self._ids) and self._ids[place] == change_id else 0
 
 
-class Source:
-    """One gateway's quarantine.
+class QuarantineReader:
+    """Reads transactions and changes from one gateway's quarantine.
 
     :param chains: by batch. The caller keeps them for the length of a job.
     """
 
-    def __init__(self, connection: Connection, chains: dict[str, Chain]) -> None:
+    def __init__(self, connection: Connection, chains: dict[str, RowChangeChain]) -> None:
         self.connection = connection
         self._chains = chains
 
@@ -159,7 +159,7 @@ class Source:
         return list(transactions.values())
 
     def changes(self, ids: Sequence[int]) -> Mapping[int, Change]:
-        """Return changes by their ids, with their bases.
+        """Return changes by their ids, each with its base: the row before the change.
 
         :raises RequestRefused: one of them no longer waits.
         """
@@ -170,8 +170,8 @@ class Source:
         known = changes | self._read(set(previous.values()) - {0} - changes.keys())
         for change in changes.values():
             earlier = known.get(previous[change.id])
-            base = change.old_row or self._row_after(earlier, change.new_row or (), known)
-            # A base that a deleted change has left may lack a long value.
+            base = change.old_row or self._read_row_after(earlier, change.new_row or (), known)
+            # A base row inherited from a deleted change may lack a long value.
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
         return changes
@@ -184,11 +184,13 @@ class Source:
         if change.operation in ("insert", "truncate") or change.compared:
             return 0
         if change.batch not in self._chains:
-            self._chains[change.batch] = Chain(self.connection, change.batch)
+            self._chains[change.batch] = RowChangeChain(self.connection, change.batch)
         return self._chains[change.batch].previous(change.id)
 
-    def _row_after(self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]) -> Values | None:
-        """Return the row after a change. An update omits the long values it kept: those in ``columns`` are added."""
+    def _read_row_after(
+        self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]
+    ) -> Values | None:
+        """Return the row after a change. An update omits unchanged long values; those in ``columns`` are filled in."""
         if change is None or change.new_row is None:
             return None
         row = dict(change.new_row)

@@ -16,14 +16,14 @@ from ...errors import Values
 from ..postgres import search_path
 from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection
-from ..postgres.owner_rights import Owner
-from ..postgres.row_sql import json_object, listed, text
+from ..postgres.owner_rights import OwnerSession
+from ..postgres.row_sql import build_json_object_sql, build_text_sql, join_with_commas
 from ..scope.scope import TableScope
 
 #: Pairs of column and value that find a row. In a table without a key they are the whole row.
 Key = tuple[tuple[str, str | None], ...]
 
-#: Checks what a transaction has deferred, as its commit did.
+#: Runs a transaction's deferred checks, as its original commit did.
 CHECK_DEFERRED: Final = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED"
 # A trigger may skip a row without an error.
 _RUN: Final = """
@@ -51,39 +51,39 @@ class Row(NamedTuple):
     place: tuple[int, str] | None = None
 
 
-def run_as_owner(owner: Owner, statements: Iterable[str]) -> None:
+def run_as_owner(owner: OwnerSession, statements: Iterable[str]) -> None:
     """Run statements in one round trip. Each must write exactly one row."""
     block = sql.SQL(_RUN).format(json.dumps(list(statements), ensure_ascii=False))
     owner.execute(sql.SQL("DO {}").format(block.as_string(owner.connection)))
 
 
-class Target:
-    """One table. Its statements are plain strings, because composing them would take longer than running them."""
+class TargetTable:
+    """A table to which changes are reapplied. Its statements are plain strings, because composing them is too slow."""
 
     def __init__(self, active: Connection, table: SharedTable, declared: TableScope) -> None:
         self.table = table
         self.declared = declared
-        self.search_path = search_path.search_path_of(active, table.oid)
+        self.search_path = search_path.infer_search_path(active, table.oid)
         self._active = active
         self._escaping = pq.Escaping(active.pgconn)
         self._name = table.identifier.as_string(active)
         self._only = table.only.as_string(active)
         self._quoted = {name: sql.Identifier(name).as_string(active) for name in table.columns}
-        self._texts = {name: text(sql.Identifier(name)).as_string(active) for name in table.columns}
-        self._comparisons = {name: self._comparison(name) for name in table.key}
+        self._texts = {name: build_text_sql(sql.Identifier(name)).as_string(active) for name in table.columns}
+        self._comparisons = {name: self._build_comparison(name) for name in table.key}
 
     def is_unique(self, key: Collection[str]) -> bool:
         """Return whether these columns never have the same values in two rows, not even before a commit."""
-        return not self.table.by_whole_row and set(key) == set(self.table.key)
+        return not self.table.needs_full_identity and set(key) == set(self.table.key)
 
-    def lock(self, owner: Owner, keys: Iterable[Key]) -> dict[Key, list[Row]]:
+    def lock(self, owner: OwnerSession, keys: Iterable[Key]) -> dict[Key, list[Row]]:
         """Return the rows that have these keys, locked."""
         by_columns: dict[tuple[str, ...], list[Key]] = defaultdict(list)
         for key in keys:
             by_columns[tuple(name for name, _ in key)].append(key)
         rows: dict[Key, list[Row]] = defaultdict(list)
         for columns, alike in by_columns.items():
-            query = self._select(columns, alike)
+            query = self._build_select(columns, alike)
             for number, oid, ctid, values in owner.fetch(query, ("int8", "oid", "text", "json")):
                 row = dict(zip(self.table.columns, values, strict=True))
                 rows[alike[number - 1]].append(Row(row, (oid, ctid)))
@@ -91,45 +91,48 @@ class Target:
 
     def insert(self, values: Values) -> str:
         columns = ", ".join(map(self._quoted.__getitem__, values))
-        literals = ", ".join(map(self._literal, values.values()))
+        literals = ", ".join(map(self._build_literal, values.values()))
         return f"INSERT INTO {self._name} ({columns}) OVERRIDING SYSTEM VALUE VALUES ({literals})"
 
     def update(self, row: Row, values: Values) -> str:
-        assignments = ", ".join(f"{self._quoted[name]} = {self._literal(value)}" for name, value in values.items())
-        return f"UPDATE {self._only} SET {assignments} WHERE {self._where(row)}"
+        assignments = ", ".join(
+            f"{self._quoted[name]} = {self._build_literal(value)}" for name, value in values.items()
+        )
+        return f"UPDATE {self._only} SET {assignments} WHERE {self._build_where(row)}"
 
     def delete(self, row: Row) -> str:
-        return f"DELETE FROM {self._only} WHERE {self._where(row)}"
+        return f"DELETE FROM {self._only} WHERE {self._build_where(row)}"
 
-    def _where(self, row: Row) -> str:
+    def _build_where(self, row: Row) -> str:
         if row.place:
             return f"tableoid = {row.place[0]} AND ctid = '{row.place[1]}'"
         conditions = [
-            f"{operation} {self._literal(row.values[name])}::{self.table.every[name].type.base}"
+            f"{operation} {self._build_literal(row.values[name])}::{self.table.every[name].type.base}"
             for name, operation in self._comparisons.items()
             if name in row.values
         ]
-        if conditions and not self.table.by_whole_row:
+        if conditions and not self.table.needs_full_identity:
             return " AND ".join(conditions)
         conditions += [
-            f"{self._texts[name]} IS NOT DISTINCT FROM {self._literal(value)}" for name, value in row.values.items()
+            f"{self._texts[name]} IS NOT DISTINCT FROM {self._build_literal(value)}"
+            for name, value in row.values.items()
         ]
         return f"(tableoid, ctid) = (SELECT tableoid, ctid FROM {self._only} WHERE {' AND '.join(conditions)} LIMIT 1)"
 
-    def _comparison(self, name: str) -> str:
+    def _build_comparison(self, name: str) -> str:
         kind = self.table.every[name].type
         return sql.SQL("{} {}").format(kind.operand(sql.Identifier(name)), kind.operator("=")).as_string(self._active)
 
-    def _literal(self, value: str | None) -> str:
+    def _build_literal(self, value: str | None) -> str:
         return "NULL" if value is None else self._escaping.escape_literal(value.encode()).decode()
 
-    def _select(self, columns: Sequence[str], keys: Sequence[Key]) -> sql.Composed:
+    def _build_select(self, columns: Sequence[str], keys: Sequence[Key]) -> sql.Composed:
         """Return the query for the rows that have these keys. Only a unique index is sure to have operators."""
         stored = [sql.Identifier("t", name) for name in columns]
         locked = sql.SQL(
             "SELECT {number}, t.tableoid, t.ctid::text, to_json(ARRAY[{values}]) FROM {tables} FOR UPDATE OF t"
         )
-        values = listed(text(sql.Identifier("t", name)) for name in self.table.columns)
+        values = join_with_commas(build_text_sql(sql.Identifier("t", name)) for name in self.table.columns)
         array = json.dumps([dict(key) for key in keys], ensure_ascii=False)
         given = sql.SQL("jsonb_array_elements({}) WITH ORDINALITY AS given (key, number)").format(array)
         unique = (set(index.columns) for index in self.table.indexes if index.unique and index.plain)
@@ -145,6 +148,6 @@ class Target:
             lookup = locked.format(number=sql.SQL("given.number"), values=values, tables=tables)
             return sql.SQL("SELECT row.* FROM {}, LATERAL ({}) AS row").format(given, lookup)
         tables = sql.SQL("{} JOIN {} AS t ON given.key = {}").format(
-            given, self.table.only, json_object(columns, stored)
+            given, self.table.only, build_json_object_sql(columns, stored)
         )
         return locked.format(number=sql.SQL("given.number"), values=values, tables=tables)

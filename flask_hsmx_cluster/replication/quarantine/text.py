@@ -134,7 +134,7 @@ def _summarize_table(total: int | None, rows: list[Change]) -> str:
 
 
 def describe_waiting(waiting: int) -> str:
-    """Return how many changes wait."""
+    """Describe how many changes wait in quarantine."""
     if not waiting:
         return _("The quarantine is empty.")
     return ngettext("%(n)s change is in quarantine.", "%(n)s changes are in quarantine.", waiting)
@@ -181,7 +181,7 @@ def _format_cell(row: Values | None, column: str) -> str:
 
 # ---- comparing ----
 
-#: The sign of each verdict.
+#: The symbol shown for each verdict.
 SIGNS = {"equal": "=", "different": "≠", "unknown": "?"}
 
 
@@ -221,7 +221,7 @@ def describe_table_result(table: TableComparison) -> str:
     if table["equal"]:
         return _("equal")
     parts = []
-    if table["differing"] == [[]]:  # it has no key
+    if table["differing"] == [[]]:  # the table has no key
         parts.append(_("some rows differ"))
     elif differing := table.get("differing_rows", len(table["differing"])):
         parts.append(ngettext("%(n)s row differs", "%(n)s rows differ", differing))
@@ -432,7 +432,7 @@ def _quote_for_shell(text: str) -> str:
     return "'" + text.replace("'", "'\\''") + "'"
 
 
-#: What templates know as ``say``. Hosts override templates, so these names stay.
+#: The functions that templates call as ``say``. Hosts override templates, so these names must not change.
 TEMPLATE_NAMES = SimpleNamespace(
     SIGNS=SIGNS,
     STATES=STATES,

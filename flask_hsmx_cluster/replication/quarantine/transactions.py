@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import SCHEMA
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
 from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition
 
-#: Rows that one statement of :func:`expire` touches.
+#: Rows that one statement of :func:`expire_changes` touches.
 EXPIRE_ROWS: Final = 20_000
 
 #: The values of :data:`.store.TRANSACTION`, as text.
@@ -31,7 +31,8 @@ UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THE
 _EXPIRED: Final = f"""
 SELECT id FROM hsmx_cluster.quarantine WHERE decided_at < now() - interval '{RETENTION_DAYS} days'
     AND (state <> 'kept' OR schema_name = '{SCHEMA}') AND {_RESYNCED} LIMIT {EXPIRE_ROWS}"""
-# A change starts from the result of the row's previous one. If that one is deleted, the result becomes its old row.
+# A change's base is the result of the row's previous change. If that one is deleted, its result is stored as the old
+# row.
 _PASS_ON_OLD_ROWS: Final = f"""
 UPDATE hsmx_cluster.quarantine AS heir SET old_row = (
     SELECT coalesce(old_row, '{{}}') || new_row FROM hsmx_cluster.quarantine WHERE id = change.previous)
@@ -49,7 +50,7 @@ FROM (
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
 
 
-def members_query(condition: str) -> str:
+def build_members_query(condition: str) -> str:
     """Return a FROM clause: ``chosen`` is a transaction with changes that meet a condition, ``member`` each change.
 
     ``chosen.ids`` are those that meet it. ``OFFSET 0`` keeps the planner to one index lookup for each transaction.
@@ -75,7 +76,7 @@ class Page:
 
 
 def list_page(own: Connection, only: Filter, after: Position) -> Page:
-    """Return the transactions of the next ``only.limit`` changes that match."""
+    """Return a page with the transactions of the next matching changes."""
     condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), at::text, lsn::text, number::text FROM (
@@ -86,11 +87,11 @@ def list_page(own: Connection, only: Filter, after: Position) -> Page:
     with own.transaction():
         own.execute("SET LOCAL enable_sort = off")  # without statistics, each page would sort all rows
         rows = own.execute(query.encode(), (*parameters, *after, only.limit)).fetchall()
-    counts = read_sizes(own, [row[0] for row in rows], only.state)
+    counts = read_transaction_sizes(own, [row[0] for row in rows], only.state)
     return Page({row[0]: counts.get(row[0], 0) for row in rows}, rows[-1][1:] if rows else after)
 
 
-def read_sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
+def read_transaction_sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
     """Return for each change how many changes its transaction has in a state; "" is any."""
     query = f"""
         SELECT unnest(ids), size FROM (
@@ -108,36 +109,38 @@ def count_changes(own: Connection, only: Filter) -> int:
     if not (only.table or only.row or only.ids):
         return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
     state, values = build_condition(replace(Filter(), state=only.state, decided=only.decided))
-    return int(fetch_one(own, f"SELECT count(*) FROM {members_query(condition)} WHERE {state}", *parameters, *values))
+    return int(
+        fetch_one(own, f"SELECT count(*) FROM {build_members_query(condition)} WHERE {state}", *parameters, *values)
+    )
 
 
-def mark(own: Connection, ids: Sequence[int], before: State, after: State) -> int:
+def mark_transactions(own: Connection, ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of the transactions of those changes that are in state ``before``; return how many changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
-        WHERE id = ANY(ARRAY(SELECT member.id FROM {members_query("id = ANY(%(ids)s) AND state || '' = %(before)s")}
+        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_members_query("id = ANY(%(ids)s) AND state || '' = %(before)s")}
                              WHERE member.state = %(before)s))"""
-    with failures(Sentence("The quarantine cannot be written")):
+    with translate_errors(Sentence("The quarantine cannot be written")):
         return own.execute(query.encode(), {"ids": list(ids), "before": before, "after": after}).rowcount
 
 
-def delete(own: Connection, ids: Sequence[int], state: str) -> int:
+def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
     """Delete the applied or discarded changes of these transactions; return how many.
 
     :param state: only those in this state; "": in either.
     """
     condition, values = build_condition(Filter(state=state, decided=True))
-    query = f"SELECT member.id FROM {members_query('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
-    with failures(Sentence("The quarantine cannot be written")):
+    query = f"SELECT member.id FROM {build_members_query('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
+    with translate_errors(Sentence("The quarantine cannot be written")):
         return _delete(own, query, list(ids), *values)
 
 
-def expire(own: Connection) -> tuple[int, bool]:
-    """Delete some changes that were applied or discarded long ago. Return how many, and whether more is to do.
+def expire_changes(own: Connection) -> tuple[int, bool]:
+    """Delete a batch of changes that were applied or discarded long ago. Return their number, and whether more remain.
 
     Versions before 0.3 note no time, so the time of their decisions begins now.
     """
-    with failures(Sentence("The quarantine cannot be written")):
+    with translate_errors(Sentence("The quarantine cannot be written")):
         if own.execute(_SET_DECIDED_AT.encode()).rowcount == EXPIRE_ROWS:
             return 0, True
         deleted = _delete(own, _EXPIRED)

@@ -13,8 +13,8 @@ from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ..config import ReplicatorConfig
-from ..postgres.catalog import Name, SharedTable, TableSpec, describe
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import SCHEMA
 from ..scope.scope import Scope
 from ..storage import archived_copies, quarantine_store
@@ -24,12 +24,12 @@ from ..storage.quarantine_store import QuarantinedRow
 from . import label, transactions, worker_api
 from .api import ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
 
-#: Bytes of JSON of one page: it must fit into one message between the agents, sealed.
+#: Maximum JSON bytes of one page: it must fit into one sealed message between the agents.
 PAGE_BYTES: Final = 120_000
 #: JSON bytes for the values of one row, in a list and in the detail view.
 LIST_VALUE_BYTES: Final = 2_000
 DETAIL_VALUE_BYTES: Final = 100_000
-#: Tables that a list can be narrowed down to.
+#: Maximum number of tables that a list offers as filters.
 MAX_TABLES: Final = 200
 #: Bytes of a JSON escape for one character.
 _MAX_ESCAPE_BYTES: Final = 6
@@ -48,7 +48,7 @@ VALUE_PART_LENGTH: Final = 80_000
 
 
 class _CountedList(ChangeList, ChangeCounts):
-    """A page that is not for an export."""
+    """A page of changes with counts. Export pages have none."""
 
 
 def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Scope) -> ChangeList:
@@ -59,12 +59,12 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     changes: list[Change] = []
     page_bytes = 0
     next_after = None
-    labels = Labels(own, scope)
+    labels = RowLabeler(own, scope)
     max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
     # The extra character reveals that the database has truncated a value.
     with closing(_read_entries(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
         for row, group in entries:
-            change = to_change(labels.add(row), names, max_bytes)
+            change = serialize_change(labels.add(row), names, max_bytes)
             if group is not None:
                 change["row_changes"] = group.changes
                 change["table_rows"] = group.rows
@@ -93,7 +93,7 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
 
 def _read_entries(
     own: Connection, only: Filter, max_length: int
-) -> Generator[tuple[QuarantinedRow, quarantine_store.Group | None], None, None]:
+) -> Generator[tuple[QuarantinedRow, quarantine_store.RowChangeGroup | None], None, None]:
     """Yield the changes of a list, each with its group if the list is grouped."""
     if not only.grouped:
         with closing(quarantine_store.stream_rows(own, only, max_length)) as rows:
@@ -105,12 +105,12 @@ def _read_entries(
 
 
 def _add_transaction_sizes(own: Connection, changes: list[Change]) -> None:
-    sizes = transactions.read_sizes(own, [change["id"] for change in changes])
+    sizes = transactions.read_transaction_sizes(own, [change["id"] for change in changes])
     for change in changes:
         change["transaction_changes"] = sizes.get(change["id"], 1)
 
 
-class Labels:
+class RowLabeler:
     """Adds labels to quarantined rows. Each table is looked up once."""
 
     def __init__(self, own: Connection, scope: Scope) -> None:
@@ -121,7 +121,7 @@ class Labels:
     def add(self, row: QuarantinedRow) -> QuarantinedRow:
         name = row.schema_name, row.table_name
         if name not in self._tables:
-            self._tables[name] = describe(self._own, [TableSpec(*name)]).get(name)
+            self._tables[name] = describe_tables(self._own, [TableSpec(*name)]).get(name)
         declared = self._scope.find(*name)
         versions = [row.old_row, row.new_row]
         if row.key and not any(versions):
@@ -149,7 +149,7 @@ def describe_in_english(row: QuarantinedRow, names: Mapping[str, str] | None = N
     return f"{name} {verb} {when}"
 
 
-def to_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> Change:
+def serialize_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: int) -> Change:
     """Return a row's JSON form, with values that take about ``max_bytes`` of JSON at most."""
     change = Change(
         id=row.id,
@@ -211,7 +211,7 @@ class QuarantineView:
                 Sentence("There is no change %(row_id)s in quarantine.", row_id=request.row_id),
                 Sentence("Reload the list."),
             )
-        change = to_change(Labels(own, self._setup().scope).add(row), request.names, DETAIL_VALUE_BYTES)
+        change = serialize_change(RowLabeler(own, self._setup().scope).add(row), request.names, DETAIL_VALUE_BYTES)
         _add_transaction_sizes(own, [change])
         return change
 
@@ -235,15 +235,17 @@ class QuarantineView:
 
     @handles(worker_api.MarkTransactions)
     def mark_transactions(self, request: worker_api.MarkTransactions) -> worker_api.Marked:
-        return {"marked": transactions.mark(self._connection(), request.ids, request.before, request.after)}
+        return {
+            "marked": transactions.mark_transactions(self._connection(), request.ids, request.before, request.after)
+        }
 
     @handles(worker_api.DeleteTransactions)
     def delete_transactions(self, request: worker_api.DeleteTransactions) -> worker_api.Deleted:
-        return {"deleted": transactions.delete(self._connection(), request.ids, request.state)}
+        return {"deleted": transactions.delete_transactions(self._connection(), request.ids, request.state)}
 
     @handles(worker_api.ExpireChanges)
     def expire_changes(self) -> worker_api.Expired:
-        deleted, more = transactions.expire(self._connection())
+        deleted, more = transactions.expire_changes(self._connection())
         return {"deleted": deleted, "more": more}
 
     @handles(worker_api.ListChangeIds)
@@ -258,12 +260,12 @@ class QuarantineView:
 
     @handles(worker_api.WorkerListArchives)
     def list_archives(self) -> ArchiveList:
-        with failures(Sentence("The archived data cannot be listed")):
+        with translate_errors(Sentence("The archived data cannot be listed")):
             connection = self._connection()
             database = str(fetch_one(connection, "SELECT current_database()::text"))
             return {"sets": archived_copies.list_archives(connection), "database": database}
 
     @handles(worker_api.WorkerDeleteArchive)
     def delete_archive(self, request: worker_api.WorkerDeleteArchive) -> Archive:
-        with failures(Sentence("The archived data cannot be deleted")):
+        with translate_errors(Sentence("The archived data cannot be deleted")):
             return archived_copies.drop_archive(self._connection(), request.name)

@@ -24,16 +24,16 @@ from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_top
 from ...core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ..api import STATUS, QuarantineCount
-from ..checks.verdict import overall_verdict, table_verdict
+from ..checks.verdict import judge_all_tables, judge_table
 from ..storage.quarantine_filter import MAX_IDS, Filter
 from ..web import has_database
 from . import api, masking, text
-from .export import export_lines
+from .export import generate_export_lines
 
 _CONTENT_TYPES = {"csv": "text/csv; charset=utf-8", "json": "application/json"}
-#: Example rows on the confirmation page of a bulk action.
+#: Number of example rows on the confirmation page of a bulk action.
 MAX_EXAMPLES = 5
-#: Changes of the same transaction that a change's page lists.
+#: Maximum number of changes of the same transaction that a change's page lists.
 MAX_COMPANIONS = 20
 
 
@@ -105,7 +105,7 @@ def _mask_events(reply: EventList) -> EventList:
 
 
 def _query_for_waiting_changes(status: Status) -> dict[str, str | None]:
-    return {"node": next((gateway["node"] for gateway in _waiting_counts(status) if gateway["waiting"]), None)}
+    return {"node": next((gateway["node"] for gateway in _fetch_waiting_counts(status) if gateway["waiting"]), None)}
 
 
 def _parse_filter(fields: Mapping[str, str]) -> Filter:
@@ -119,20 +119,20 @@ def _parse_optional_id(field: str) -> int:
     return _parse_id(field) if field.strip("-0") else 0
 
 
-def _list_query(only: Filter) -> dict[str, str | int]:
+def _build_list_query(only: Filter) -> dict[str, str | int]:
     """Return the arguments of the list's address for a filter."""
     names = ("table", "state", "batch", "row", "transaction")
     return {name: getattr(only, name) for name in names if getattr(only, name) != getattr(Filter, name)}
 
 
-def _return_link(node: str) -> _ReturnLink:
-    query = _list_query(_clipped_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True))))
-    build_url: Callable[..., str] = url_for  # its own keywords have other types
+def _build_return_link(node: str) -> _ReturnLink:
+    query = _build_list_query(_clipped_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True))))
+    build_url: Callable[..., str] = url_for  # the keywords of url_for have other types
     return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
 
 
 def _redirect_to_list(node: str) -> PageResponse:
-    return redirect(_return_link(node)["list_url"], 303)
+    return redirect(_build_return_link(node)["list_url"], 303)
 
 
 def _clipped_filter(fields: Mapping[str, str]) -> Filter:
@@ -150,14 +150,14 @@ def _try_send(agent_request: ControlRequest[Reply]) -> tuple[Reply | None, Clust
         return None, error
 
 
-def _waiting_counts(status: Status) -> list[QuarantineCount]:
+def _fetch_waiting_counts(status: Status) -> list[QuarantineCount]:
     data = STATUS.of(status)
     return data.get("quarantine", []) if data else []
 
 
 def _list_gateways(status: Status) -> list[QuarantineCount]:
     """Return both gateways with their quarantine counts, this gateway first."""
-    gateways = (gateway.copy() for gateway in _waiting_counts(status))
+    gateways = (gateway.copy() for gateway in _fetch_waiting_counts(status))
     return sorted(gateways, key=lambda gateway: gateway["node"] != status["node"]["id"])
 
 
@@ -167,7 +167,7 @@ def _choose_gateway(gateways: list[QuarantineCount]) -> str:
 
 
 def _gateway_name(status: Status, node: str) -> str:
-    return next((entry["name"] for entry in _waiting_counts(status) if entry["node"] == node), _("this gateway"))
+    return next((entry["name"] for entry in _fetch_waiting_counts(status) if entry["node"] == node), _("this gateway"))
 
 
 def _active_gateway_name(status: Status) -> str:
@@ -211,8 +211,8 @@ def show_quarantine() -> PageResponse:
         batch=only.batch,
         after=only.after,
         only=only,
-        query=_list_query(only),
-        back=urlencode(_list_query(only)) or None,
+        query=_build_list_query(only),
+        back=urlencode(_build_list_query(only)) or None,
         sections=text.group_by_table(changes, grouped, only.batch) if changes else [],
         found=changes,
         problem=problem,
@@ -231,8 +231,8 @@ def show_change() -> PageResponse:
     change = send(api.GetChange(row_id=row, node=node))
     return page(
         "quarantine_row",
-        **_return_link(node),
-        companions=_list_companions(change, node),
+        **_build_return_link(node),
+        companions=_list_other_transaction_changes(change, node),
         status=status,
         node=node,
         name=_gateway_name(status, node),
@@ -243,8 +243,8 @@ def show_change() -> PageResponse:
     )
 
 
-def _list_companions(row: api.Change, node: str) -> list[api.Change]:
-    """Return the first of the other changes of a change's transaction."""
+def _list_other_transaction_changes(row: api.Change, node: str) -> list[api.Change]:
+    """Return the first few other changes of the same transaction."""
     if not text.describe_transaction(row):
         return []
     only = Filter(node, state="", transaction=row["id"], limit=MAX_COMPANIONS)
@@ -280,8 +280,8 @@ def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str
     overwrite_form.sure.errors = list(form.sure.errors)
     return page(
         "quarantine_conflict",
-        **_return_link(node),
-        companions=_list_companions(change, node),
+        **_build_return_link(node),
+        companions=_list_other_transaction_changes(change, node),
         status=status,
         error=error,
         row=change,
@@ -305,7 +305,7 @@ def _export_file(file_format: str) -> Response:
     """
     if file_format not in _CONTENT_TYPES:
         raise RequestRefused(_("The export format must be csv or json."))
-    lines = export_lines(send, replace(_clipped_filter(request.args), limit=api.MAX_ROWS), file_format)
+    lines = generate_export_lines(send, replace(_clipped_filter(request.args), limit=api.MAX_ROWS), file_format)
     response = Response(stream_with_context(lines), content_type=_CONTENT_TYPES[file_format])
     response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{file_format}"'
     response.headers["Cache-Control"] = "no-store"
@@ -318,7 +318,7 @@ def _export_file(file_format: str) -> Response:
 @needs("view")
 def show_comparison() -> PageResponse:
     """Show the progress of the comparison, or its last result."""
-    return page("verify", status=send(GetStatus()), **_comparison_context())
+    return page("verify", status=send(GetStatus()), **_build_comparison_context())
 
 
 @needs("administer")
@@ -339,17 +339,17 @@ def start_repair() -> PageResponse:
 
 @needs("view")
 def show_comparison_progress() -> PageResponse:
-    """Return the part of the page that changes."""
-    return render_template("hsmx_cluster/parts/verify.html", **_comparison_context())
+    """Return the page fragment with the comparison's progress."""
+    return render_template("hsmx_cluster/parts/verify.html", **_build_comparison_context())
 
 
-def _comparison_context() -> dict[str, object]:
+def _build_comparison_context() -> dict[str, object]:
     comparison, problem = _try_send(api.GetComparison())
-    verdict = overall_verdict(comparison["result"]) if comparison and comparison["result"] else None
+    verdict = judge_all_tables(comparison["result"]) if comparison and comparison["result"] else None
     return {
         "compared": comparison,
         "verdict": verdict,
-        "table_verdict": table_verdict,
+        "table_verdict": judge_table,
         "differs": verdict == "different" or bool(comparison and comparison.get("differing_tables")),
         "going": text.describe_comparison_progress(comparison) if comparison and comparison["under_way"] else None,
         "problem": problem,
@@ -383,7 +383,7 @@ def show_archives() -> PageResponse:
 
 @needs("administer")
 def confirm_archive_deletion() -> PageResponse:
-    """Ask for confirmation."""
+    """Ask the operator to confirm the deletion of an archive."""
     return _render_deletion_form(
         DeleteArchiveForm(formdata=None), request.args.get("node", ""), request.args.get("name", "")
     )
@@ -457,7 +457,7 @@ def confirm_bulk_action() -> PageResponse:
         kept_at=kept_at,
         state=state,
         selected=selected,
-        **_return_link(node),
+        **_build_return_link(node),
         **only.selection(),
         named=examples,
         total=total,
@@ -487,7 +487,7 @@ def start_bulk_action() -> PageResponse:
 
 
 def _parse_selected_ids(fields: MultiDict[str, str]) -> list[int]:
-    """Return the ids of the ticked changes. A filter beside them is refused."""
+    """Return the ids of the ticked changes. Combining them with a filter is refused."""
     if not 0 < len(fields.getlist("id")) <= MAX_IDS:
         raise RequestRefused(_("No change was selected."), _("Select the changes, then press the button again."))
     ids = [_parse_id(field) for field in fields.getlist("id")]
@@ -509,13 +509,13 @@ def stop_bulk_action() -> PageResponse:
 
 @needs("view")
 def show_bulk_progress() -> PageResponse:
-    """Return the part of the page that changes."""
+    """Return the page fragment with the bulk action's progress."""
     node = request.args.get("node", "")
     return render_template(
         "hsmx_cluster/parts/sweep.html",
         say=text.TEMPLATE_NAMES,
         node=node,
-        **_return_link(node),
+        **_build_return_link(node),
         swept=send(api.GetBulkAction(node=node)),
         may=may_administer(),
         form=forms.ActionForm(formdata=None),

@@ -43,7 +43,7 @@ class Expired(Deleted):
 
 
 class ReapplyProgress(TypedDict):
-    """``made`` is False while the transaction is being applied."""
+    """The progress of a reapply. ``made`` is False while the transaction is being applied."""
 
     made: bool
 
@@ -85,7 +85,7 @@ class FilterArguments(Arguments):
 
 
 class StateChange(Arguments):
-    """Only changes in the state ``before`` are marked."""
+    """A state transition of changes. Only changes in the state ``before`` are marked."""
 
     ids: list[int]
     before: State
@@ -174,8 +174,8 @@ class WorkerReapplyChanges(FromQuarantine, WorkerRequest[ReapplyResults], name="
 
 
 class WorkerListUnmarked(FromQuarantine, WorkerRequest[IdList], name="unmarked_changes"):
-    """List the first changes that are in effect, but whose action ended before it marked them."""
+    """List the first changes that were applied, but not marked because their action was interrupted."""
 
 
 class WorkerEndReapply(WorkerRequest[None], name="release_quarantine"):
-    """Forget what a finished action has left: what was read for it, and the receipts of marked changes."""
+    """Release the cached data of a finished reapply action, and the receipts of marked changes."""

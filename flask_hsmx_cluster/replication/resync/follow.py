@@ -20,25 +20,25 @@ from ..api import FollowStatus, ResyncSummary
 from ..failover import continuity, subscriptions, timelines
 from ..failover.promotion import Fork
 from ..postgres import owner_rights
-from ..postgres.catalog import SchemaMismatch, SharedTable, describe_counterparts, shared_tables
+from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_counterparts, read_shared_tables
 from ..postgres.connections import (
     Connection,
     DatabaseFailure,
     Gateways,
     connect,
-    failures,
+    export_snapshot,
     fetch_one,
-    snapshot,
+    translate_errors,
     wait_for_flush,
 )
 from ..postgres.names import PUBLICATIONS, SCHEMA, slot_name
-from ..postgres.row_sql import Rows
+from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
 from ..task import BackgroundTask, Fields, describe_failure
 from ..worker_api import ForkPoint
 from . import rejoin
-from .initial_copy import Copy, CopySize, complete_indexes, estimate_remaining_s
+from .initial_copy import CopySize, InitialCopy, estimate_remaining_s, rebuild_suspended_indexes
 
 #: How long open transactions of the peer are waited for, s.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
@@ -54,7 +54,7 @@ def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress
     :raises DatabaseFailure: it was interrupted; it can be repeated.
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
-    with failures(Sentence("The other gateway's data cannot be copied")):
+    with translate_errors(Sentence("The other gateway's data cannot be copied")):
         _run_initial_copy(gateways, scope, system, progress)
 
 
@@ -62,10 +62,12 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
     own = gateways.own
     peer = gateways.peer
     publications = [
-        name for stream in subscriptions.subscriptions(scope) for name in subscriptions.PUBLICATIONS_OF[stream]
+        name
+        for stream in subscriptions.list_subscription_names(scope)
+        for name in subscriptions.PUBLICATIONS_OF[stream]
     ]
-    tables = list(shared_tables(peer, publications, scope).values())
-    ours = list(describe_counterparts(own, tables).values())
+    tables = list(read_shared_tables(peer, publications, scope).values())
+    ours = list(describe_local_counterparts(own, tables).values())
     subscriptions.forget_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
@@ -77,9 +79,13 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
     timelines.record_position(own, peer)  # the peer's record may refer to another database
     progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
-        for name in subscriptions.subscriptions(scope):  # the copy includes everything that the slots hold so far
-            subscriptions.remake_slot(peer, subscriptions.slot_of(name, gateways.own_id))
-        with snapshot(gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S) as peer_snapshot:
+        for name in subscriptions.list_subscription_names(
+            scope
+        ):  # the copy includes everything that the slots hold so far
+            subscriptions.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
+        with export_snapshot(
+            gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
+        ) as peer_snapshot:
             progress.step = Sentence("Copying the other gateway's data")
             began = time.monotonic()
 
@@ -90,7 +96,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
                 progress.total = max(progress.total, done.rows)
                 progress.left_s = estimate_remaining_s(began, done.bytes, progress.total_bytes)
 
-            copy = Copy(gateways, tables, report)
+            copy = InitialCopy(gateways, tables, report)
             total = copy.plan()
             progress.total = total.rows
             progress.total_bytes = total.bytes
@@ -109,23 +115,23 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
         ) from None
     progress.step = Sentence("Building indexes")
     progress.left_s = None
-    complete_indexes(own, gateways.open_own, ours)
-    subscriptions.make_slots(own, scope, gateways.peer_id)
-    for name in subscriptions.subscriptions(scope):
+    rebuild_suspended_indexes(own, gateways.open_own, ours)
+    subscriptions.create_slots(own, scope, gateways.peer_id)
+    for name in subscriptions.list_subscription_names(scope):
         subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
         migration_state.forget_own_rows(own)
         for connection in (own, peer):
             migration_state.unmark_migrated(connection)
-        subscriptions.record_followed(own, tables)
-        for name in subscriptions.subscriptions(scope):
+        subscriptions.record_synced_tables(own, tables)
+        for name in subscriptions.list_subscription_names(scope):
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
 
 
 def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None:
     """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
-    complete_indexes(own, open_own, shared_tables(own, PUBLICATIONS).values())
+    rebuild_suspended_indexes(own, open_own, read_shared_tables(own, PUBLICATIONS).values())
 
 
 def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
@@ -133,13 +139,13 @@ def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
     if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
         return
     with own.transaction():
-        archived_copies.rotate(own)  # an archive from a former cluster may exist
+        archived_copies.rotate_archive(own)  # an archive from a former cluster may exist
         archived_copies.archive_tables(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
         own.execute(_COPYING)
 
 
 def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
-    """Remove all shared rows."""
+    """Remove all shared rows before the initial copy."""
     own = gateways.own
     left = list(tables)
     # TRUNCATE is refused if a local table, or another owner's, refers to one of them.
@@ -152,11 +158,13 @@ def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
             owner.execute(sql.SQL("TRUNCATE {}").format(names))
         left = [table for table in tables if table.rows]
     # An interrupted copy leaves invalid indexes, and PostgreSQL then refuses to delete from a published table.
-    complete_indexes(own, gateways.open_own, tables)
+    rebuild_suspended_indexes(own, gateways.open_own, tables)
     with owner_rights.transaction(own) as owners:
         own.execute("SET LOCAL session_replication_role = replica")
         for table in left:
-            owners.of(table.oid).execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, Rows(table).condition))
+            owners.of(table.oid).execute(
+                sql.SQL("DELETE FROM {} WHERE {}").format(table.only, SharedRowsSql(table).condition)
+            )
 
 
 @dataclass
@@ -187,11 +195,11 @@ class Progress:
 
 @dataclass(frozen=True)
 class PeerToFollow:
-    """The peer to follow.
+    """The connection details and the fork position of the peer to replicate from.
 
     :param dsn: how our server reaches the peer's database.
-    :param here: how this process does.
-    :param fork: where its data parted from ours.
+    :param here: how this process reaches it.
+    :param fork: where its data diverged from ours.
     :param stalled: subscriptions whose rows are to be replaced, see :mod:`..failover.subscriptions`.
     """
 
@@ -203,7 +211,7 @@ class PeerToFollow:
     stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
-        """Open one more connection of this process."""
+        """Open another connection from this process to the peer's database."""
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
@@ -234,7 +242,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._trouble = Trouble(log, "Replication from the other gateway has resumed")
 
     def state(self) -> FollowStatus:
-        under_way = self.under_way()  # first: a task that has ended has left its error
+        under_way = self.under_way()  # read first: a finished task has already stored its error
         progress: FollowStatus = write(self._progress)
         return {**progress, **self._state, "under_way": under_way}
 
@@ -249,14 +257,21 @@ class FollowTask(BackgroundTask[FollowStatus]):
         return self.state()
 
     def abandon(self) -> None:
-        """Forget the last run, so that the next cluster does not report it. It may still be waiting for the peer."""
+        """Discard the last run, so that the next cluster does not report it.
+
+        The run may still be waiting for the peer.
+        """
         self._abandoned = True
         self._progress = Progress()
         self._state = self._idle
 
     def _follow(self, other: PeerToFollow, progress: Progress) -> None:
         try:
-            with failures(Sentence("Replication cannot be started")), self._open() as own, other.connect() as peer:
+            with (
+                translate_errors(Sentence("Replication cannot be started")),
+                self._open() as own,
+                other.connect() as peer,
+            ):
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
                 self._require_same(own, peer)
                 continuity.accept_replaced_peer(own, peer, other.fork["system"])
@@ -274,7 +289,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         progress.step = ""
 
     def _failed(self, error: Exception) -> Fields:
-        """Log through ``Trouble``, because the agent keeps retrying."""
+        """Log a failure through ``Trouble``, which suppresses repeats, because the agent keeps retrying."""
         if self._abandoned:
             return {}
         expected = isinstance(error, ClusterError)
@@ -293,7 +308,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
             gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)
         )
         if any(done.ways[name] == "resume" for name in other.stalled):
-            return  # it has not helped
+            return  # the resync did not resolve the stall
         progress.rejoined = {
             "ways": dict(done.ways),
             "reasons": list(done.reasons),

@@ -18,17 +18,17 @@ from psycopg import sql
 from psycopg.abc import Buffer
 
 from ..postgres import copy_in, owner_rights
-from ..postgres.catalog import SharedTable, describe_counterparts
+from ..postgres.catalog import SharedTable, describe_local_counterparts
 from ..postgres.connections import Connection, Gateways, Snapshot
-from ..postgres.row_sql import Rows, relations_with_risky_checks, suspend_checks
+from ..postgres.row_sql import SharedRowsSql, find_relations_with_risky_checks, suspend_checks
 
-#: Pairs of connections.
+#: Number of parallel copy workers. Each has a connection to both databases.
 WORKERS: Final = 4
 #: Pages of one range: 32 MB.
 RANGE_PAGES: Final = 4096
 #: Write buffer, bytes: PostgreSQL delivers one row at a time.
 BUFFER_BYTES: Final = 1 << 16
-#: From this size a table's indexes are rebuilt after the copy, pages.
+#: The indexes of a table with at least this many pages are rebuilt after the copy.
 REINDEX_PAGES: Final = 1024
 
 _PAGES: Final = b"""
@@ -47,12 +47,12 @@ _LEFT: Final = f"SELECT n.nspname, c.relname {_INDEXES} AND NOT i.indisready"
 
 
 class _Stopped(Exception):
-    """Another range has failed."""
+    """The copy of a range was stopped, because another range has failed."""
 
 
 @dataclass
 class CopySize:
-    """How much is copied, or is to be."""
+    """The amount of data that is copied, or is to be copied."""
 
     rows: int = 0
     bytes: int = 0
@@ -60,7 +60,7 @@ class CopySize:
 
 
 @dataclass(frozen=True)
-class _Range:
+class _PageRange:
     """A page range of one table. ``pages`` None means the whole table; an end of None means up to the last page."""
 
     table: SharedTable
@@ -78,8 +78,8 @@ class _Range:
         )
 
 
-class Copy:
-    """One copy of all rows.
+class InitialCopy:
+    """Copies all shared rows from the peer, in parallel page ranges.
 
     :param tables: what the peer publishes.
     :param report: receives the progress.
@@ -91,24 +91,27 @@ class Copy:
         self._report = report
         self._lock = threading.Lock()
         self._stopped = threading.Event()
-        self._ranges: queue.SimpleQueue[_Range] = queue.SimpleQueue()
+        self._ranges: queue.SimpleQueue[_PageRange] = queue.SimpleQueue()
         self._open: dict[int, int] = {}
         self._large: list[int] = []
         self._done = CopySize()
 
     def plan(self) -> CopySize:
-        """Cut the tables into ranges; returns what there is to copy, its rows as PostgreSQL estimates them."""
+        """Split the tables into page ranges, and return the total size. The row count is PostgreSQL's estimate."""
         total = CopySize(tables=len(self._tables))
         ranges = []
         peer = self._gateways.peer
-        ours = describe_counterparts(self._gateways.own, self._tables)
+        ours = describe_local_counterparts(self._gateways.own, self._tables)
         for table in self._tables:
             local_table = ours[table.schema, table.name]
             oids = [relation.oid for relation in table.relations]
             pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
-            whole = readable and not relations_with_risky_checks(table, local_table)  # else one connection copies it
+            # Otherwise one connection copies the whole table.
+            whole = readable and not find_relations_with_risky_checks(table, local_table)
             if pages < REINDEX_PAGES:
-                rows = peer.execute(sql.SQL("SELECT count(*) FROM {} AS t").format(Rows(table).source)).fetchall()[0][0]
+                rows = peer.execute(
+                    sql.SQL("SELECT count(*) FROM {} AS t").format(SharedRowsSql(table).source)
+                ).fetchall()[0][0]
             elif not table.rows and not local_table.local:
                 self._large += (relation.oid for relation in local_table.relations)
             total.rows += rows
@@ -117,7 +120,7 @@ class Copy:
             parts = len(starts) if whole else 1
             for first, last in zip(starts, [*starts[1:], None], strict=True):
                 assert first is not None
-                ranges.append(_Range(table, local_table, (first, last) if whole else None, size // parts))
+                ranges.append(_PageRange(table, local_table, (first, last) if whole else None, size // parts))
                 if not whole:
                     break
             self._open[table.oid] = parts
@@ -157,7 +160,7 @@ class Copy:
             self._stopped.set()
             raise
 
-    def _copy(self, own: Connection, peer: Connection, part: _Range) -> None:
+    def _copy(self, own: Connection, peer: Connection, part: _PageRange) -> None:
         table = part.table
         how = sql.SQL("(FORMAT binary)" if part.binary else "")
         pages = sql.SQL("")
@@ -166,7 +169,7 @@ class Copy:
             pages = sql.SQL(" AND t.ctid >= {}").format(sql.Literal(f"({first},0)"))  # type: ignore[assignment]
             if last is not None:
                 pages += sql.SQL(" AND t.ctid < {}").format(sql.Literal(f"({last},0)"))  # type: ignore[assignment]
-        query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(Rows(table).select(table.columns), pages, how)
+        query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(SharedRowsSql(table).select(table.columns), pages, how)
         with (
             owner_rights.transaction(own) as owners,
             suspend_checks(own, table, part.here),
@@ -174,10 +177,12 @@ class Copy:
             peer_cursor.copy(query) as source,
         ):
             owner = owners.of(part.here.oid)
-            rows = copy_in.load(owner, table.identifier, table.columns, self._blocks(source), binary=part.binary)
+            rows = copy_in.load_rows(
+                owner, table.identifier, table.columns, self._read_blocks(source), binary=part.binary
+            )
         self._count(part, rows)
 
-    def _blocks(self, rows: Iterable[Buffer]) -> Iterator[bytes]:
+    def _read_blocks(self, rows: Iterable[Buffer]) -> Iterator[bytes]:
         block = bytearray()
         for row in rows:
             block += row
@@ -188,7 +193,7 @@ class Copy:
                 block.clear()
         yield bytes(block)
 
-    def _count(self, part: _Range, rows: int) -> None:
+    def _count(self, part: _PageRange, rows: int) -> None:
         with self._lock:
             self._open[part.table.oid] -= 1
             self._done.rows += rows
@@ -197,8 +202,10 @@ class Copy:
             self._report(self._done)
 
 
-def complete_indexes(own: Connection, open_own: Callable[[], Connection], tables: Iterable[SharedTable]) -> None:
-    """Rebuild the indexes that :meth:`Copy.leave_indexes` suspended."""
+def rebuild_suspended_indexes(
+    own: Connection, open_own: Callable[[], Connection], tables: Iterable[SharedTable]
+) -> None:
+    """Rebuild the indexes that :meth:`InitialCopy.suspend_indexes` suspended."""
     left = own.execute(_LEFT.encode(), ([relation.oid for table in tables for relation in table.relations],)).fetchall()
 
     def make(index: tuple[str, str]) -> None:

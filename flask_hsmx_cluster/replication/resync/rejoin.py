@@ -31,15 +31,15 @@ from ...core.i18n.sentence import Sentence
 from ..failover import subscriptions, timelines
 from ..failover.promotion import ZERO_LSN, Fork
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_counterparts, shared_tables
+from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_local_counterparts, read_shared_tables
 from ..postgres.connections import (
     SLOT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
     Gateways,
-    failures,
+    export_snapshot,
     fetch_one,
-    snapshot,
+    translate_errors,
     wait_for_flush,
 )
 from ..postgres.names import SCHEMA, SUBSCRIPTION
@@ -49,12 +49,20 @@ from ..scope.scope import Scope
 from ..storage import migration_state
 from ..storage.migration_config import MIGRATED
 from ..storage.quarantine_filter import Values
-from ..storage.quarantine_store import Changes, Kept, Slot, Source, build_peek_query, forget_bases, quarantine_writes
-from .row_resync import Replacement
+from ..storage.quarantine_store import (
+    ChangeKeyResolver,
+    QuarantineResult,
+    Slot,
+    Source,
+    build_peek_query,
+    clear_base_rows,
+    quarantine_writes,
+)
+from .row_resync import RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
 
-#: WAL in the slot that is applied transaction by transaction; more is replaced in bulk, bytes.
+#: Largest backlog that is applied transaction by transaction, bytes of WAL. A larger one is replaced in bulk.
 MAX_APPLIED_BYTES: Final = 4 << 20
 #: How long the active gateway's open transactions may keep a rejoin waiting, s.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
@@ -62,9 +70,9 @@ OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 _WORKER: Final = b"""
 SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
 """
-# Only what touches rows, and the descriptions of tables: D, I, R, T, U.
+# Selects only row changes and relation messages: D, I, R, T, U.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
-# Only what can bring a row into being, from a position on, and the descriptions of tables: I, U, R.
+# Selects only messages that can create a row after a given position, and relation messages: I, U, R.
 _CREATED: Final = (
     "COPY ({} WHERE get_byte(data, 0) IN (73, 85) AND lsn >= {} OR get_byte(data, 0) = 82) TO STDOUT (FORMAT binary)"
 )
@@ -78,7 +86,7 @@ _LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table
 
 @dataclass(frozen=True)
 class RejoinStep:
-    """The current step in words."""
+    """The description of a rejoin's current step."""
 
     text: str
     stream: str = ""
@@ -141,7 +149,7 @@ def rejoin(
     :raises SchemaMismatch: a shared table or column is missing here.
     :raises MalformedMessage: a slot's content cannot be read.
     """
-    with failures(Sentence("The resync failed")):
+    with translate_errors(Sentence("The resync failed")):
         return _Rejoin(gateways, scope, fork, progress, most_applied, timeout_s, stalled).run()
 
 
@@ -169,18 +177,20 @@ class _Rejoin:
             _ForkedStream(
                 name,
                 subscriptions.PUBLICATIONS_OF[name],
-                subscriptions.slot_of(name, gateways.peer_id),
-                subscriptions.slot_of(name, gateways.own_id),
+                subscriptions.get_slot_name(name, gateways.peer_id),
+                subscriptions.get_slot_name(name, gateways.own_id),
                 fork.lsn if name == SUBSCRIPTION else fork.bulk_lsn,
                 self._start(name, fork),
             )
-            for name in subscriptions.subscriptions(scope)
+            for name in subscriptions.list_subscription_names(scope)
         ]
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = self._own_went_back = self._peer_went_back = False
-        self._only_migrated = False  # a migration has saved this gateway's own rows, and it has written none since
-        self._remade: Sequence[_ForkedStream] = ()  # their slots on the peer lack what it changed since the fork
+        # A migration has already quarantined this gateway's own rows, and none were written since.
+        self._only_migrated = False
+        # Streams whose slots on the peer were recreated, and lack changes since the fork.
+        self._remade: Sequence[_ForkedStream] = ()
         self._with_deletions: Sequence[
             _ForkedStream
         ] = ()  # only a comparison shows which of their rows were deleted here
@@ -194,21 +204,21 @@ class _Rejoin:
 
     def run(self) -> RejoinResult:
         begun = time.monotonic()
-        self._drop_altered()
+        self._drop_altered_subscriptions()
         # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
         migrated = MIGRATED in left_here | left_there
         left_there.discard(MIGRATED)
-        self._only_migrated = migration_state.is_unwritten(self._own)
+        self._only_migrated = migration_state.differs_only_by_migration(self._own)
         lost_here = [
             branch
             for branch in self._branches
-            if subscriptions.lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
+            if subscriptions.is_slot_lost(self._own, branch.own_slot) or left_there & {branch.subscription, _EVERYTHING}
         ]
         lost_there = [
             branch
             for branch in self._branches
-            if subscriptions.lost(self._peer, branch.peer_slot) or branch.subscription in left_here
+            if subscriptions.is_slot_lost(self._peer, branch.peer_slot) or branch.subscription in left_here
         ]
         back = self._positions_are_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
@@ -218,7 +228,7 @@ class _Rejoin:
         with_differences = [] if unwritten and not restored else unknown
         if self._only_migrated:
             with_differences = []
-        if not self._own_went_back:  # else it lacks rows because they are newer than its data
+        if not self._own_went_back:  # otherwise the missing rows are just newer than this gateway's data
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
         if back:
             self._own.execute(_MARK, ([_EVERYTHING],))
@@ -242,7 +252,7 @@ class _Rejoin:
             migration_state.forget_own_rows(self._own)
         self._own.execute(_MARK, ([branch.subscription for branch in remade],))
         for branch in remade:
-            subscriptions.remake_slot(self._peer, branch.peer_slot)
+            subscriptions.recreate_slot(self._peer, branch.peer_slot)
         self._subscribe()
         ways: dict[str, Strategy] = {}
         for branch in self._branches:
@@ -253,9 +263,9 @@ class _Rejoin:
         self._reset_own_slots(lost_here)
         return RejoinResult(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
 
-    def _drop_altered(self) -> None:
-        """Drop the subscriptions if somebody has changed one, and have its tables compared."""
-        if altered := [stream.name for stream in subscriptions.streams(self._own) if stream.altered]:
+    def _drop_altered_subscriptions(self) -> None:
+        """Drop the subscriptions if one was altered, and mark its tables for comparison."""
+        if altered := [stream.name for stream in subscriptions.read_subscription_states(self._own) if stream.altered]:
             self._own.execute(_MARK, (altered,))
             subscriptions.forget_subscriptions(self._own)
 
@@ -264,15 +274,15 @@ class _Rejoin:
 
         A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
         """
-        streams = subscriptions.streams(self._own)
+        streams = subscriptions.read_subscription_states(self._own)
         return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
 
-    def _never_followed_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
+    def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
         """Return the tables that were too new to be replicated at the fork.
 
         No slot contains the rows written to them before they were published.
         """
-        unsure = subscriptions.never_followed_tables(self._own, self._peer, tables)
+        unsure = subscriptions.list_never_synced_tables(self._own, self._peer, tables)
         if unsure:
             self._reasons.append(
                 Sentence(
@@ -294,7 +304,10 @@ class _Rejoin:
         ]
         reasons.append(timelines.detect_older_follower(self._own, self._peer))
         own_went_back = next(filter(None, reasons), "")
-        positions = [(stream.origin_lsn, stream.name == SUBSCRIPTION) for stream in subscriptions.streams(self._own)]
+        positions = [
+            (stream.origin_lsn, stream.name == SUBSCRIPTION)
+            for stream in subscriptions.read_subscription_states(self._own)
+        ]
         positions += [(branch.start_lsn, False) for branch in self._branches]
         reasons = [
             timelines.detect_older_publisher(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions
@@ -311,8 +324,8 @@ class _Rejoin:
             self._reasons.append(
                 Sentence("The active gateway's database went back in time: %(evidence)s", evidence=peer_went_back)
             )
-        streams = {stream.name for stream in subscriptions.streams(self._own)}
-        if changed := bool(streams) and streams != set(subscriptions.subscriptions(self._scope)):
+        streams = {stream.name for stream in subscriptions.read_subscription_states(self._own)}
+        if changed := bool(streams) and streams != set(subscriptions.list_subscription_names(self._scope)):
             self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
         return bool(own_went_back or peer_went_back or changed)
 
@@ -329,12 +342,14 @@ class _Rejoin:
     def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:
         self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
-        kept: Kept = quarantine_writes(self._own, self._source, slots)
+        kept: QuarantineResult = quarantine_writes(self._own, self._source, slots)
         self._kept += kept.rows
 
     def _subscribe(self) -> None:
         """Create disabled subscriptions, whose origins will hold the positions, or update their connection string."""
-        if subscriptions.streams(self._own):  # the peer's address, password or certificate may have changed
+        if subscriptions.read_subscription_states(
+            self._own
+        ):  # the peer's address, password or certificate may have changed
             subscriptions.set_conninfo(self._own, self._gateways.conninfo)
         else:
             subscriptions.subscribe(
@@ -343,13 +358,13 @@ class _Rejoin:
 
     def _resync_stream(self, branch: _ForkedStream, keep_differences: bool, compare: bool) -> Strategy:
         """Resynchronise one stream and enable its subscription."""
-        tables = shared_tables(self._peer, branch.publications, self._scope)
-        ours = set(tables) | set(shared_tables(self._own, branch.publications))
+        tables = read_shared_tables(self._peer, branch.publications, self._scope)
+        ours = set(tables) | set(read_shared_tables(self._own, branch.publications))
         unsure = frozenset[Name]()
         if self._was_passive:  # the tables contain no local writes
-            subscriptions.mark_recreated(self._own, tables.values())
+            subscriptions.mark_recreated_tables(self._own, tables.values())
         elif not self._only_migrated:
-            unsure = self._never_followed_tables(tables.values())
+            unsure = self._list_never_synced_tables(tables.values())
         dirty = {
             (schema, name)
             for schema, name in self._own.execute("SELECT DISTINCT schema_name, table_name FROM hsmx_cluster.dirty_key")
@@ -364,7 +379,7 @@ class _Rejoin:
         stalled = branch.subscription in self._stalled
         if needed or stalled or self._backlog_bytes(branch) > self._most_applied:
             strategy = "compare" if compare else "replace"
-            self._stop(branch)
+            self._stop_apply_worker(branch)
             try:
                 with self._enter_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
@@ -383,19 +398,27 @@ class _Rejoin:
                     raise
                 strategy = "resume"  # the worker goes on trying, and its alarm reports the cause
         if strategy == "resume":
-            subscriptions.advance_origin(self._own, branch.subscription, self._start_position(branch))
-        subscriptions.record_followed(self._own, tables.values())
+            subscriptions.advance_origin(self._own, branch.subscription, self._find_start_position(branch))
+        subscriptions.record_synced_tables(self._own, tables.values())
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return strategy
 
     def _has_lost_origin(self, branch: _ForkedStream) -> bool:
-        """Return whether the stream was read by a subscription that is gone, with the record of what it had applied."""
-        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
-        return not stream.enabled and stream.origin_lsn == ZERO_LSN and self._start_position(branch) != branch.start_lsn
+        """Return whether the stream's subscription was dropped, together with its record of the applied position."""
+        stream = next(
+            stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
+        )
+        return (
+            not stream.enabled
+            and stream.origin_lsn == ZERO_LSN
+            and self._find_start_position(branch) != branch.start_lsn
+        )
 
-    def _stop(self, branch: _ForkedStream) -> None:
-        """End an apply worker that PostgreSQL has started: only one session at a time moves the position."""
-        stream = next(stream for stream in subscriptions.streams(self._own) if stream.name == branch.subscription)
+    def _stop_apply_worker(self, branch: _ForkedStream) -> None:
+        """Stop a running apply worker, because only one session at a time can advance the replication origin."""
+        stream = next(
+            stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
+        )
         if not stream.enabled:
             return
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
@@ -408,10 +431,12 @@ class _Rejoin:
             self._own.execute("SELECT pg_terminate_backend(%s)", worker)
             time.sleep(0.01)
 
-    def _start_position(self, branch: _ForkedStream) -> str:
-        """Return where the stream begins, or continues."""
+    def _find_start_position(self, branch: _ForkedStream) -> str:
+        """Return the WAL position at which the stream starts or resumes."""
         origin = next(
-            stream.origin_lsn for stream in subscriptions.streams(self._own) if stream.name == branch.subscription
+            stream.origin_lsn
+            for stream in subscriptions.read_subscription_states(self._own)
+            if stream.name == branch.subscription
         )
         return str(
             fetch_one(
@@ -425,22 +450,22 @@ class _Rejoin:
         )
 
     def _backlog_bytes(self, branch: _ForkedStream) -> int:
-        position = self._start_position(branch)
+        position = self._find_start_position(branch)
         return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
     def _enter_snapshot(self, branch: _ForkedStream, timeout_s: float) -> Iterator[str]:
-        """Put the connection to the active gateway into a snapshot; gives the position that it is at.
+        """Start a snapshot transaction on the active gateway, and yield its WAL position.
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
         """
         self._progress(RejoinStep(Sentence("Waiting for open transactions on the active gateway"), branch.subscription))
         with (
-            snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as peer_snapshot,
+            export_snapshot(self._gateways, f"{branch.peer_slot}_snapshot", timeout_s) as peer_snapshot,
             self._peer.transaction(),
         ):
             peer_snapshot.enter(self._peer)
-            # Rows are looked up by key, a few of a large table.
+            # Only a few rows of a large table are looked up, by key.
             self._peer.execute("SET LOCAL enable_hashjoin = off")
             self._peer.execute("SET LOCAL enable_mergejoin = off")
             yield peer_snapshot.position
@@ -448,50 +473,52 @@ class _Rejoin:
     def _replace(
         self, branch: _ForkedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        copied = subscriptions.subscribed_tables(self._own, branch.subscription)  # a sync worker copies each new table
-        sent = shared_tables(self._peer, branch.publications, self._scope)
+        copied = subscriptions.read_subscribed_tables(
+            self._own, branch.subscription
+        )  # a sync worker copies each new table
+        sent = read_shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
         with _origin_session(self._own, branch.subscription), owner_rights.transaction(self._own) as owners:
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
             subscriptions.grant_apply_reads(
-                self._own, (table.oid for table in describe_counterparts(self._own, tables).values())
+                self._own, (table.oid for table in describe_local_counterparts(self._own, tables).values())
             )
-            replacement = Replacement(owners, self._peer, tables)
-            replacement.add_dirty()
+            replacement = RowReplacement(owners, self._peer, tables)
+            replacement.add_dirty_keys()
             if compare:
                 replacement.add_differences()
             else:
-                for table, key in self._rows_changed_on_peer(branch, position, tables):
+                for table, key in self._read_rows_changed_on_peer(branch, position, tables):
                     replacement.add((table.schema, table.name), key, ours=False)
                 replacement.add_differences(unsure)
             replacement.fetch()
             if not compare:  # a comparison cannot tell which rows the active gateway has changed too
-                replacement.keep_bases()
+                replacement.store_base_rows()
             if keep_differences or unsure:
                 only = None if keep_differences else unsure
                 batch = uuid4()
                 kept_before = self._kept
-                self._kept += replacement.keep_differences(batch, self._source, only)
-                self._kept += self._keep_deletions(replacement, batch, branch, position, tables, unsure)
+                self._kept += replacement.quarantine_differences(batch, self._source, only)
+                self._kept += self._quarantine_deletions(replacement, batch, branch, position, tables, unsure)
                 if self._kept > kept_before:
-                    forget_bases(self._own, batch, self._rows_changed_on_peer(branch, position, tables))
+                    clear_base_rows(self._own, batch, self._read_rows_changed_on_peer(branch, position, tables))
             replacement.apply()
             wait_for_flush(self._peer, position)
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
         self._replaced += replacement.rows
 
-    def _keep_deletions(
+    def _quarantine_deletions(
         self,
-        replacement: Replacement,
+        replacement: RowReplacement,
         batch: UUID,
         branch: _ForkedStream,
         position: str,
         tables: Sequence[SharedTable],
         unsure: frozenset[Name],
     ) -> int:
-        """Quarantine the deletions that no slot has. A table that was never replicated lacks rows anyway."""
+        """Quarantine the deletions that no slot has recorded. Tables that were never replicated are skipped."""
         if branch not in self._with_deletions:
             return 0
         names = {(table.schema, table.name) for table in tables if table.schema != SCHEMA} - unsure
@@ -500,20 +527,22 @@ class _Rejoin:
                 build_peek_query(branch.peer_slot, position, branch.publications), branch.start_lsn
             )
             with self._read_slot(branch, query) as messages:
-                return replacement.keep_deletions(batch, self._source, names, _created_keys(Changes(tables), messages))
+                return replacement.quarantine_deletions(
+                    batch, self._source, names, _list_created_keys(ChangeKeyResolver(tables), messages)
+                )
         if branch.subscription == SUBSCRIPTION:
-            return replacement.keep_deletions(batch, self._source, names, None)
-        return 0  # each new row of a log would count as deleted
+            return replacement.quarantine_deletions(batch, self._source, names, None)
+        return 0  # each new row of a log table would count as deleted
 
-    def _rows_changed_on_peer(
+    def _read_rows_changed_on_peer(
         self, branch: _ForkedStream, position: str, tables: Sequence[SharedTable]
     ) -> Iterator[tuple[SharedTable, Key | None]]:
-        """Yield the rows that the active gateway has changed since the fork. Without its slot, that may be any."""
+        """Yield the rows that the active gateway has changed since the fork. If its slot is lost, all rows count."""
         if branch in self._remade:
             yield from ((table, None) for table in tables)
             return
         by_name = {(table.schema, table.name): table for table in tables}
-        changes = Changes(tables)
+        changes = ChangeKeyResolver(tables)
         query = sql.SQL(_TOUCHED).format(build_peek_query(branch.peer_slot, position, branch.publications))
         with self._read_slot(branch, query) as messages:
             for message in Decoder(changes.columns).decode_all(messages):
@@ -522,7 +551,7 @@ class _Rejoin:
 
     @contextmanager
     def _read_slot(self, branch: _ForkedStream, query: sql.Composed) -> Iterator[Iterator[bytes]]:
-        """Give the messages that a query copies from the slot on the active gateway."""
+        """Read the messages of the slot on the active gateway with a COPY query."""
         self._wait_for_slot(branch.peer_slot)
         with self._peer.cursor() as cursor, cursor.copy(query) as copy:
             copy.set_types(["bytea"])
@@ -548,22 +577,24 @@ class _Rejoin:
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
                 (branch.own_slot,),
             )
-        subscriptions.make_slots(self._own, self._scope, self._gateways.peer_id)
+        subscriptions.create_slots(self._own, self._scope, self._gateways.peer_id)
 
 
-def _created_keys(changes: Changes, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
-    """Yield the keys that a stream brings into being. The key of a table without one is the whole row."""
+def _list_created_keys(changes: ChangeKeyResolver, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
+    """Yield the keys that a stream creates. In a table without a key, the whole row is the key."""
     for change in Decoder().decode_all(messages):
         if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
             continue
         key = table.key or table.columns
-        new = _named_values(change.relation, change.new, key)
-        old = _named_values(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
+        new = _map_values_by_column(change.relation, change.new, key)
+        old = (
+            _map_values_by_column(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
+        )
         if old | new != old:
             yield (table.schema, table.name), old | new
 
 
-def _named_values(relation: Relation, row: Row, names: Collection[str]) -> Values:
+def _map_values_by_column(relation: Relation, row: Row, names: Collection[str]) -> Values:
     """Return the named values of a row, except unchanged TOASTed ones."""
     pairs = zip(relation.columns, row, strict=True)
     return {column.name: value for column, value in pairs if column.name in names and value is not UNCHANGED}

@@ -17,22 +17,31 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ..postgres import copy_in
-from ..postgres.catalog import Name, SharedTable, describe_counterparts
+from ..postgres.catalog import Name, SharedTable, describe_local_counterparts
 from ..postgres.connections import Connection
-from ..postgres.owner_rights import Owner, Owners
-from ..postgres.row_sql import Key, Rows, identifiers, json_object, listed, row_text, suspend_checks, text
+from ..postgres.owner_rights import OwnerSession, OwnerTransaction
+from ..postgres.row_sql import (
+    Key,
+    SharedRowsSql,
+    build_json_object_sql,
+    build_row_text_sql,
+    build_text_sql,
+    join_identifiers,
+    join_with_commas,
+    suspend_checks,
+)
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
 from ..storage.quarantine_store import Source
-from .verify import CHUNK_ROWS, Range, differing_keys, digest, next_chunk, row_digests
+from .verify import CHUNK_ROWS, KeyRange, find_differing_keys, read_next_chunk, read_range_digest, read_row_digests
 
 #: Keys that are held in memory before they are written to a temporary table.
 MAX_BUFFERED_KEYS: Final = 50_000
 #: Rows that are fetched at once from the peer.
 FETCH_ROWS: Final = 10_000
 
-#: Avoided to force index lookups: the planner misjudges joins of a new temporary table with a large one.
+#: Planner methods disabled to force index lookups: it misjudges joins of a new temporary table with a large one.
 _SCANNING_JOINS: Final = ("hashjoin", "mergejoin")
-#: Avoided where the planner has no statistics, as of a quarantine that was just written. It would take that for empty.
+#: Planner methods disabled for tables without statistics, such as a new quarantine, which it would assume to be empty.
 _LOOPING_JOINS: Final = ("nestloop",)
 
 _QUARANTINE: Final = """
@@ -68,18 +77,18 @@ class _Table:
     number: int
     shared: SharedTable
     here: SharedTable
-    owner: Owner
+    owner: OwnerSession
     whole: bool = False
-    #: Rows that are replaced, and rows that are new here.
+    #: The numbers of replaced rows and of new rows.
     known: int = 0
     unknown: int = 0
 
     def __post_init__(self) -> None:
-        self.theirs = Rows(self.shared)
-        self.ours = Rows(self.shared, self.here)
+        self.theirs = SharedRowsSql(self.shared)
+        self.ours = SharedRowsSql(self.shared, self.here)
 
-    def temporary(self, kind: str) -> sql.Identifier:
-        """Return the name of one of its temporary tables."""
+    def get_temp_table_name(self, kind: str) -> sql.Identifier:
+        """Return the name of a temporary table that belongs to this table."""
         return sql.Identifier("pg_temp", f"hsmx_{kind}_{self.number}")
 
     def run(self, template: str, **more: sql.Composable) -> int:
@@ -96,7 +105,7 @@ class _Table:
         rows = self.ours
         stored_key = rows.stored("t", shared.key)
         parts: dict[str, sql.Composable] = {
-            kind: self.temporary(kind) for kind in ("raw", "keys", "new", "saved", "kept")
+            kind: self.get_temp_table_name(kind) for kind in ("raw", "keys", "new", "saved", "kept")
         }
         noted = sql.SQL("EXISTS (SELECT FROM {} AS k WHERE k.known AND {})").format(
             parts["keys"], rows.same(stored_key, rows.key("k"))
@@ -109,31 +118,31 @@ class _Table:
             source=rows.source,
             schema=shared.schema,
             name=shared.name,
-            columns=identifiers(shared.columns),
-            key=listed(rows.key("")),
+            columns=join_identifiers(shared.columns),
+            key=join_with_commas(rows.key("")),
             touched=rows.condition if self.whole else sql.SQL("{} AND {}").format(rows.condition, noted),
-            n_columns=listed(rows.fields("n")),
+            n_columns=join_with_commas(rows.fields("n")),
             n_is_t=rows.same(rows.key("n"), stored_key),
             n_is_o=rows.same(rows.key("n"), rows.key("o")),
             k_is_o=rows.same(rows.key("k"), rows.key("o")),
         )
 
-    def pairing(self) -> tuple[sql.Composed, sql.Composed]:
+    def build_pairing_sql(self) -> tuple[sql.Composed, sql.Composed]:
         """Return SQL that pairs an old row with its new one, and SQL for the column ``nth`` that both need for it."""
         if self.shared.key:
             return self.statement("{n_is_o}"), sql.SQL("1").format()
-        old, new, either = (row_text(self.ours.fields(alias)) for alias in ("o", "n", ""))
-        same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)  # a row may be there several times
+        old, new, either = (build_row_text_sql(self.ours.fields(alias)) for alias in ("o", "n", ""))
+        same = sql.SQL("{} = {} AND o.nth = n.nth").format(old, new)  # a key may occur several times
         return same, sql.SQL("row_number() OVER (PARTITION BY {})").format(either)
 
     def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
         """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
         names = columns or self.shared.columns
-        return json_object(names, self.ours.fields(alias, map(self.shared.swapped, names)))
+        return build_json_object_sql(names, self.ours.fields(alias, map(self.shared.swapped, names)))
 
 
-class Replacement:
-    """Collects keys, fetches their rows, and puts them in place.
+class RowReplacement:
+    """Collects row keys, fetches those rows from the peer, and replaces the local rows.
 
     :param owners: a transaction in this gateway's database. It fires no ordinary triggers from now on.
     :param peer: connection to the peer's, in a transaction of the snapshot.
@@ -141,11 +150,11 @@ class Replacement:
     :raises SchemaMismatch: a table or column is missing here.
     """
 
-    def __init__(self, owners: Owners, peer: Connection, tables: Sequence[SharedTable]) -> None:
+    def __init__(self, owners: OwnerTransaction, peer: Connection, tables: Sequence[SharedTable]) -> None:
         self._own = owners.connection
         self._peer = peer
         self._own.execute("SET LOCAL session_replication_role = replica")
-        ours = describe_counterparts(self._own, tables)
+        ours = describe_local_counterparts(self._own, tables)
         self._tables: dict[Name, _Table] = {}
         for number, shared in enumerate(tables):
             local_table = ours[shared.schema, shared.name]
@@ -156,7 +165,7 @@ class Replacement:
         self.rows = 0
 
     def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
-        """Note a row to replace; None, or a table without key: all rows of the table.
+        """Mark a row for replacement. With None, or in a table without a key, mark all rows.
 
         :param ours: this gateway changed it, not the peer.
         """
@@ -169,9 +178,9 @@ class Replacement:
         buffered.add((ours, key))
         self._count += len(buffered) - before
         if self._count >= MAX_BUFFERED_KEYS:
-            self._flush()
+            self._flush_keys()
 
-    def add_dirty(self) -> None:
+    def add_dirty_keys(self) -> None:
         """Add the keys of quarantined changes from ``dirty_key``."""
         for schema, name, whole in self._own.execute(_DIRTY_TABLES).fetchall():
             table = self._tables.get((schema, name))
@@ -184,7 +193,7 @@ class Replacement:
                 self.add((schema, name), None if None in key else tuple(key), ours=True)
 
     def add_differences(self, only: Collection[Name] | None = None) -> None:
-        """Note every row that differs, by comparing tables in the snapshot; nobody may write here meanwhile.
+        """Mark every row that differs from the peer's snapshot. Nobody may write here meanwhile.
 
         :param only: these tables; None: all.
         """
@@ -194,27 +203,29 @@ class Replacement:
             shared = table.theirs
             mirror = table.ours
             if not table.shared.key:
-                if digest(self._own, mirror, Range()) != digest(self._peer, shared, Range()):
+                if read_range_digest(self._own, mirror, KeyRange()) != read_range_digest(
+                    self._peer, shared, KeyRange()
+                ):
                     self.add(name, None, ours=True)
                 continue
             after: Key | None = None
             while True:
-                part, peer_digest = next_chunk(self._peer, shared, after, CHUNK_ROWS)
-                if digest(self._own, mirror, part) != peer_digest:
-                    own_digests = row_digests(self._own, mirror, part)
-                    for key in differing_keys(own_digests, row_digests(self._peer, shared, part)):
+                part, peer_digest = read_next_chunk(self._peer, shared, after, CHUNK_ROWS)
+                if read_range_digest(self._own, mirror, part) != peer_digest:
+                    own_digests = read_row_digests(self._own, mirror, part)
+                    for key in find_differing_keys(own_digests, read_row_digests(self._peer, shared, part)):
                         self.add(name, key, ours=True)
                 after = part.upto
                 if after is None:
                     break
 
     def fetch(self) -> None:
-        """Get the new rows of all keys noted."""
-        self._flush()
+        """Fetch the peer's rows for all marked keys."""
+        self._flush_keys()
         for name, table in self._touched_tables():
-            self._create(table, "new", table.ours.source)
+            self._create_temp_table(table, "new", table.ours.source)
             if table.whole:
-                self._copy(table.theirs.source, table, known=True)
+                self._copy_rows(table.theirs.source, table, known=True)
             elif name in self._raw:
                 self._sort_keys(table)
                 if table.known:
@@ -224,8 +235,8 @@ class Replacement:
     def _sort_keys(self, table: _Table) -> None:
         """Separate known keys from new ones. They are sorted, so that neighbouring rows are handled together."""
         shape = "SELECT {key}, true AS ours, true AS theirs, true AS known FROM {source} AS o"
-        self._create(table, "keys", table.statement(shape))
-        with self._planning_without(_SCANNING_JOINS):
+        self._create_temp_table(table, "keys", table.statement(shape))
+        with self._disable_planner_methods(_SCANNING_JOINS):
             table.run(
                 "INSERT INTO {keys} SELECT k.*, k.ours OR o.here IS NOT NULL AS known "
                 "FROM (SELECT {key}, bool_or(ours) AS ours, bool_or(NOT ours) AS theirs FROM {raw} "
@@ -237,25 +248,25 @@ class Replacement:
         [(table.known, table.unknown)] = table.owner.fetch(counted, ["int8", "int8"])
 
     @contextmanager
-    def _planning_without(self, joins: Sequence[str]) -> Iterator[None]:
+    def _disable_planner_methods(self, joins: Sequence[str]) -> Iterator[None]:
         for name in joins:
             self._own.execute(f"SET LOCAL enable_{name} = off".encode())
         yield
         for name in joins:
             self._own.execute(f"SET LOCAL enable_{name} = on".encode())
 
-    def keep_bases(self) -> None:
+    def store_base_rows(self) -> None:
         """Store the base of each quarantined change, using the rows fetched from the peer.
 
         If only this gateway changed a row, the peer's row is the value at the fork. If both did, that value is lost,
         and the change will be shown as a conflict.
         """
-        with self._planning_without(_LOOPING_JOINS):
+        with self._disable_planner_methods(_LOOPING_JOINS):
             for _, table in self._touched_tables():
                 if table.shared.key and not table.whole:
-                    self._keep_bases(table)
+                    self._store_table_base_rows(table)
 
-    def _keep_bases(self, table: _Table) -> None:
+    def _store_table_base_rows(self, table: _Table) -> None:
         self._own.execute(
             table.statement(
                 "CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id, q.key, "
@@ -264,7 +275,7 @@ class Replacement:
                 "AND q.batch IN (SELECT batch FROM hsmx_cluster.dirty_key)"
             )
         )
-        table.owner.take(table.temporary("kept"))
+        table.owner.take(table.get_temp_table_name("kept"))
         self._own.execute(table.statement("ANALYZE {kept}"))
         key = table.shared.key
         parsed = table.ours.renamed(table.ours.parsed(sql.SQL("q.key ->> {}").format(name) for name in key), key)
@@ -294,7 +305,7 @@ class Replacement:
             ).format(bases)
         )
 
-    def keep_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
+    def quarantine_differences(self, batch: UUID, source: Source, only: Collection[Name] | None = None) -> int:
         """Quarantine the rows that are about to be overwritten, when no slot has their history.
 
         Rows that were already quarantined from a slot are skipped.
@@ -306,9 +317,9 @@ class Replacement:
             if only is not None and name not in only:
                 continue
             rows = table.ours
-            old = row_text(rows.fields("o"))
-            new = row_text(rows.fields("n"))
-            same, nth = table.pairing()
+            old = build_row_text_sql(rows.fields("o"))
+            new = build_row_text_sql(rows.fields("n"))
+            same, nth = table.build_pairing_sql()
             changes = table.select(
                 "SELECT CASE WHEN n.nth IS NULL THEN 'insert' ELSE 'update' END, {row_key}, {row}, "
                 "CASE WHEN n.nth IS NOT NULL THEN {new_row} END "
@@ -328,10 +339,10 @@ class Replacement:
             kept += self._quarantine(table, batch, source, changes, _DIRTY_KEYS)
         return kept
 
-    def keep_deletions(
+    def quarantine_deletions(
         self, batch: UUID, source: Source, only: Collection[Name], created: Iterable[tuple[Name, Values]] | None
     ) -> int:
-        """Quarantine a deletion for each row that is about to come back, when no slot has its history.
+        """Quarantine a deletion for each row that the resync will restore, when no slot has its history.
 
         :param only: of these tables.
         :param created: the keys that the peer has created since the fork, which were never here. If they are unknown,
@@ -344,7 +355,7 @@ class Replacement:
         self._own.execute("ANALYZE pg_temp.hsmx_created")
         kept = 0
         for table in (table for name, table in self._touched_tables() if name in only):
-            same, nth = table.pairing()
+            same, nth = table.build_pairing_sql()
             changes = table.select(
                 "SELECT text 'delete', {row_key}, NULL::jsonb, {base}::jsonb "
                 "FROM (SELECT *, {nth} AS nth FROM {new}) AS n WHERE NOT EXISTS "
@@ -375,16 +386,16 @@ class Replacement:
             changes=changes,
             excepted=sql.SQL(excepted),
         )
-        with self._planning_without(_LOOPING_JOINS):
+        with self._disable_planner_methods(_LOOPING_JOINS):
             return self._own.execute(statement).rowcount
 
     def apply(self) -> None:
-        """Put the new rows in the place of the old ones.
+        """Replace the local rows with the fetched rows.
 
         Rows that are gone, or whose unique values have changed, are deleted before any new one comes: such a value may
         have moved from row to row. The others are updated where they are, which touches the fewest pages.
         """
-        with self._planning_without(_SCANNING_JOINS):
+        with self._disable_planner_methods(_SCANNING_JOINS):
             for _, table in self._touched_tables():
                 with suspend_checks(self._own, table.shared, table.here):
                     self._apply(table)
@@ -397,57 +408,59 @@ class Replacement:
             table.run("DELETE FROM {only} AS t WHERE {touched}")
             self.rows += table.run(insert)
         elif table.whole or table.known:
-            self._replace_known(table)
+            self._replace_existing_rows(table)
             self.rows += table.run(insert + " WHERE NOT EXISTS (SELECT FROM {source} AS o WHERE {n_is_o})")
         if table.unknown:
             self.rows += self._fetch_keys(table, known=False)
 
-    def _replace_known(self, table: _Table) -> None:
-        """Delete and update. A row that is deleted to be inserted again keeps its local columns."""
+    def _replace_existing_rows(self, table: _Table) -> None:
+        """Delete or update the existing rows. A row that is deleted and inserted again keeps its local columns."""
         shared = table.shared
         rows = table.ours
         local = table.here.local
         pinned = table.here.pinned
         self._own.execute(table.statement("CREATE INDEX ON {new} ({key})"))
-        self._create(table, "saved", rows.select(shared.key + local))
+        self._create_temp_table(table, "saved", rows.select(shared.key + local))
         table.run(
             "WITH gone AS (DELETE FROM {only} AS t WHERE {touched} AND NOT EXISTS (SELECT FROM {new} AS n "
             "WHERE {n_is_t} AND {before} = {after}) RETURNING {to_save}) INSERT INTO {saved} SELECT * FROM gone",
-            before=row_text(rows.stored("t", pinned)),
-            after=row_text(rows.fields("n", pinned)),
-            to_save=listed(rows.stored("t", shared.key + local)),
+            before=build_row_text_sql(rows.stored("t", pinned)),
+            after=build_row_text_sql(rows.fields("n", pinned)),
+            to_save=join_with_commas(rows.stored("t", shared.key + local)),
         )
         # Mirrored columns are always set: the trigger swaps whatever they hold.
         if others := [name for name in shared.columns if name not in pinned or shared.swapped(name) != name]:
             self.rows += table.run(
                 "UPDATE {only} AS t SET ({others}) = ROW ({n_others}) FROM {new} AS n WHERE {n_is_t} "
                 "AND {before} <> {after}",
-                others=identifiers(others),
-                n_others=listed(rows.fields("n", others)),
-                before=row_text(rows.stored("t", others)),
-                after=row_text(rows.fields("n", others)),
+                others=join_identifiers(others),
+                n_others=join_with_commas(rows.fields("n", others)),
+                before=build_row_text_sql(rows.stored("t", others)),
+                after=build_row_text_sql(rows.fields("n", others)),
             )
         if local:
             self._own.execute(table.statement("ANALYZE {saved}"))
             self.rows += table.run(
                 "INSERT INTO {table} ({columns}, {local}) OVERRIDING SYSTEM VALUE "
                 "SELECT {n_columns}, {o_local} FROM {saved} AS o JOIN {new} AS n ON {n_is_o}",
-                local=identifiers(local),
-                o_local=listed(rows.fields("o", local)),
+                local=join_identifiers(local),
+                o_local=join_with_commas(rows.fields("o", local)),
             )
 
     def _touched_tables(self) -> list[tuple[Name, _Table]]:
         return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
 
-    def _flush(self) -> None:
-        """Write the keys that are held to temporary tables."""
+    def _flush_keys(self) -> None:
+        """Write the buffered keys to temporary tables."""
         for name, buffered in self._buffered_keys.items():
             table = self._tables[name]
             if name not in self._raw:
                 self._raw.add(name)
-                self._create(table, "raw", table.statement("SELECT {key}, true AS ours FROM {source} AS o"))
+                self._create_temp_table(table, "raw", table.statement("SELECT {key}, true AS ours FROM {source} AS o"))
             columns = [*table.ours.aliases(table.shared.key), "ours"]
-            copy_in.load(table.owner, table.temporary("raw"), columns, ((*key, ours) for ours, key in buffered))
+            copy_in.load_rows(
+                table.owner, table.get_temp_table_name("raw"), columns, ((*key, ours) for ours, key in buffered)
+            )
         self._buffered_keys.clear()
         self._count = 0
 
@@ -465,13 +478,15 @@ class Replacement:
             ["text"] * len(table.shared.key),
             size=sql.Literal(FETCH_ROWS),
             known=sql.Literal(known),
-            arrays=listed(sql.SQL("array_agg({})::text").format(text(column)) for column in rows.key("k")),
+            arrays=join_with_commas(
+                sql.SQL("array_agg({})::text").format(build_text_sql(column)) for column in rows.key("k")
+            ),
         )
         with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
             cursor.itersize = 1
             cursor.execute(query)
             for keys in cursor:
-                count += self._copy(
+                count += self._copy_rows(
                     sql.SQL("(SELECT n.* FROM {} AS k JOIN {} AS n ON {})").format(
                         rows.keys(keys), rows.source, rows.same(rows.key("k"), rows.key("n"))
                     ),
@@ -480,16 +495,18 @@ class Replacement:
                 )
         return count
 
-    def _copy(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
-        """Copy rows of the peer to the table's new rows, or if not ``known`` to the table itself; return how many."""
+    def _copy_rows(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
+        """Copy the peer's rows into a temporary table, or if not ``known`` into the table itself; return their number."""
         columns = table.shared.columns
         with self._peer.cursor() as peer_cursor, peer_cursor.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
             if known:
-                return copy_in.load(table.owner, table.temporary("new"), table.ours.aliases(columns), source)
-            return copy_in.load(table.owner, table.here.identifier, columns, source)
+                return copy_in.load_rows(
+                    table.owner, table.get_temp_table_name("new"), table.ours.aliases(columns), source
+                )
+            return copy_in.load_rows(table.owner, table.here.identifier, columns, source)
 
-    def _create(self, table: _Table, kind: str, query: sql.Composed) -> None:
+    def _create_temp_table(self, table: _Table, kind: str, query: sql.Composed) -> None:
         """Create an empty temporary table with a query's columns. The owner may lack the right to do that."""
-        name = table.temporary(kind)
+        name = table.get_temp_table_name(kind)
         self._own.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(name, query))
         table.owner.take(name)

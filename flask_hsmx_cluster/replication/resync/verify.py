@@ -28,24 +28,24 @@ from psycopg.rows import TupleRow
 from ...core.i18n.sentence import Sentence
 from ..failover import subscriptions
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SharedTable, describe_counterparts, shared_tables
-from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.catalog import Name, SharedTable, describe_local_counterparts, read_shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
 from ..postgres.names import SUBSCRIPTION
-from ..postgres.row_sql import Key, Rows, listed, row_text, text
+from ..postgres.row_sql import Key, SharedRowsSql, build_row_text_sql, build_text_sql, join_with_commas
 from ..scope.scope import Scope
 
-#: Rows of one chunk.
+#: Number of rows that are compared in one chunk.
 CHUNK_ROWS: Final = 10_000
-#: Buckets of a table without key; a power of two.
+#: Number of hash buckets for a table without a key; a power of two.
 BUCKETS: Final = 4096
 #: The comparison of a table stops after this many differing keys.
 MAX_KEYS: Final = 1000
-#: Rounds in which a suspect is read. One would not do: a row may change and change back between two readings.
+#: How often a suspect row is read again. Once is not enough: a row may change and change back between two readings.
 RECHECK_ROUNDS: Final = 8
 ROUND_INTERVAL_S: Final = 0.05
 #: How long the passive gateway gets to apply what the active one has written, s.
 APPLY_TIMEOUT_S: Final = 10.0
-#: Bytes of the log that the passive gateway lacks up to a position; None if nothing is kept for it yet.
+#: Selects how many WAL bytes the passive gateway lacks up to a position; None if it has no slot yet.
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
@@ -54,7 +54,7 @@ Digests = dict[Key, int]
 
 
 @dataclass(frozen=True)
-class Range:
+class KeyRange:
     """A key range from ``after`` (exclusive) to ``upto`` (inclusive). None leaves that end open."""
 
     after: Key | None = None
@@ -154,7 +154,7 @@ def verify(
     :raises SchemaMismatch: the passive gateway lacks a table or column.
     """
     begun = time.monotonic()
-    with failures(Sentence("The data cannot be compared")):
+    with translate_errors(Sentence("The data cannot be compared")):
         tables = plan_comparisons(Replicas(active, passive, scope, passive_id), chunk)
         expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
         results: list[TableResult] = []
@@ -181,10 +181,10 @@ def plan_comparisons(replicas: Replicas, chunk: int = CHUNK_ROWS) -> dict[Name, 
     """Return a comparison for each table that the active gateway publishes."""
     tables: dict[Name, TableComparison] = {}
     for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
-        published = shared_tables(replicas.active, publications, replicas.scope)
-        stored = describe_counterparts(replicas.passive, list(published.values()))
-        declared = shared_tables(replicas.passive, publications, replicas.scope)
-        copied = subscriptions.subscribed_tables(replicas.passive, subscription)
+        published = read_shared_tables(replicas.active, publications, replicas.scope)
+        stored = describe_local_counterparts(replicas.passive, list(published.values()))
+        declared = read_shared_tables(replicas.passive, publications, replicas.scope)
+        copied = subscriptions.read_subscribed_tables(replicas.passive, subscription)
         for name, table in published.items():
             comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
             if not copied.get(name):
@@ -216,11 +216,11 @@ class TableComparison:
         self._passive = replicas.passive
         self._subscription = subscription
         # The bulk stream may deliver a commit that stays invisible on the active gateway until the main one confirms.
-        self._slots = [subscriptions.slot_of(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
-        self._source = Rows(table)
-        self._mirror = Rows(table, stored)
+        self._slots = [subscriptions.get_slot_name(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
+        self._source = SharedRowsSql(table)
+        self._mirror = SharedRowsSql(table, stored)
         self._chunk = chunk
-        self._read = digests_of if table.key else bucket_digests
+        self._read = read_key_digests if table.key else read_bucket_digests
         self._rows = 0
         self._unsettled: set[Key] = set()
 
@@ -230,7 +230,10 @@ class TableComparison:
         problem = self.obstacle
         if not problem:
             try:
-                with failures(Sentence("The table cannot be read")), closing(self.differences(report)) as differences:
+                with (
+                    translate_errors(Sentence("The table cannot be read")),
+                    closing(self.differences(report)) as differences,
+                ):
                     for key in differences:
                         keys.add(key if self.table.key else ())
                         if len(keys) > MAX_KEYS:
@@ -264,20 +267,20 @@ class TableComparison:
         yield from self._recheck(batch)
 
     def _find_suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
-        """Yield the keys that do not match at the first reading."""
+        """Yield the keys that differ at the first reading. They may only be lagging."""
         if not self.table.key:
-            self._rows = digest(self._active, self._source, Range()).rows
-            yield from differing_keys(
-                bucket_digests(self._active, self._source), bucket_digests(self._passive, self._mirror)
+            self._rows = read_range_digest(self._active, self._source, KeyRange()).rows
+            yield from find_differing_keys(
+                read_bucket_digests(self._active, self._source), read_bucket_digests(self._passive, self._mirror)
             )
             report(self._rows)
             return
-        part, active = next_chunk(self._active, self._source, None, self._chunk)
+        part, active = read_next_chunk(self._active, self._source, None, self._chunk)
         with ThreadPoolExecutor(1) as executor:
             while True:
-                passive = executor.submit(digest, self._passive, self._mirror, part)
+                passive = executor.submit(read_range_digest, self._passive, self._mirror, part)
                 # The active gateway reads the next chunk while the passive one reads this.
-                following = part.upto and next_chunk(self._active, self._source, part.upto, self._chunk)
+                following = part.upto and read_next_chunk(self._active, self._source, part.upto, self._chunk)
                 if passive.result() != active:
                     yield from self._find_mismatches(part)
                 self._rows += active.rows
@@ -286,22 +289,22 @@ class TableComparison:
                     return
                 part, active = following
 
-    def _find_mismatches(self, part: Range) -> Iterator[Key]:
+    def _find_mismatches(self, part: KeyRange) -> Iterator[Key]:
         """Yield the keys of a range that do not match. On the passive gateway it may have any number of rows."""
-        unmatched = row_digests(self._active, self._source, part)
-        for key, value in _paged_digests(self._passive, self._mirror, part):
+        unmatched = read_row_digests(self._active, self._source, part)
+        for key, value in _read_paged_digests(self._passive, self._mirror, part):
             if unmatched.pop(key, None) != value:
                 yield key
         yield from unmatched
 
     def _recheck(self, suspects: set[Key]) -> list[Key]:
-        """Read suspects again, and return those that differ."""
+        """Read the suspect rows again, and return those that still differ."""
         active_values: dict[Key, set[int | None]] = defaultdict(set)
         passive_values: dict[Key, set[int | None]] = defaultdict(set)
         for number in range(RECHECK_ROUNDS + 1):
             if not suspects:
                 break
-            if number:  # the first reading clears most suspects without a wait
+            if number:  # the first re-read clears most suspect rows without waiting
                 time.sleep(ROUND_INTERVAL_S)
                 self._wait_for_apply()
             before = self._read(self._active, self._source, suspects)
@@ -329,7 +332,7 @@ class TableComparison:
                 )
             time.sleep(0.005)
         # After a failover the slot is advanced without anything being applied.
-        streams = subscriptions.streams(self._passive)
+        streams = subscriptions.read_subscription_states(self._passive)
         if not any(stream.enabled and stream.name == self._subscription for stream in streams):
             raise DatabaseFailure(Sentence("Replication stopped during the comparison."), Sentence("Try again later."))
 
@@ -337,26 +340,28 @@ class TableComparison:
 # Digests -----------------------------------------------------------------------------------------------------------
 
 
-def next_chunk(connection: Connection, rows: Rows, after: Key | None, size: int) -> tuple[Range, Digest]:
-    """Return the range of the next rows behind a key, and their digest; the last range is open."""
+def read_next_chunk(
+    connection: Connection, rows: SharedRowsSql, after: Key | None, size: int
+) -> tuple[KeyRange, Digest]:
+    """Return the range of the next rows after a key, and their digest. The last range is open-ended."""
     query = sql.SQL(
         "WITH part AS MATERIALIZED (SELECT {key}, {row} AS digest FROM {rows} AS t WHERE {where} "
         "ORDER BY {key} LIMIT {size}) SELECT count(*), coalesce(sum(digest), 0), "
         "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
     ).format(
-        key=listed(rows.key("t")),
+        key=join_with_commas(rows.key("t")),
         row=_row_digest_sql(rows),
         rows=rows.source,
-        where=_range_condition(rows, Range(after)),
+        where=_range_condition(rows, KeyRange(after)),
         size=size,
         texts=_key_texts_sql(rows),
-        down=listed(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
+        down=join_with_commas(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
     )
     [(count, total, last)] = _fetch(connection, rows, query, ["int8", "numeric", "text[]"])
-    return Range(after, tuple(last) if count == size else None), Digest(count, int(total))
+    return KeyRange(after, tuple(last) if count == size else None), Digest(count, int(total))
 
 
-def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
+def read_range_digest(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Digest:
     """Return the digest of a range."""
     query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
         _row_digest_sql(rows), rows.source, _range_condition(rows, part)
@@ -365,12 +370,12 @@ def digest(connection: Connection, rows: Rows, part: Range) -> Digest:
     return Digest(count, int(total))
 
 
-def row_digests(connection: Connection, rows: Rows, part: Range) -> Digests:
+def read_row_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Digests:
     """Return the digest of each row of a range."""
     return _query_digests(connection, rows, _where_clause(rows, part))
 
 
-def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Digests:
+def read_key_digests(connection: Connection, rows: SharedRowsSql, keys: Collection[Key]) -> Digests:
     """Return the digest of each existing row with one of these keys."""
     return _query_digests(
         connection,
@@ -381,7 +386,7 @@ def digests_of(connection: Connection, rows: Rows, keys: Collection[Key]) -> Dig
     )
 
 
-def bucket_digests(connection: Connection, rows: Rows, buckets: Collection[Key] | None = None) -> Digests:
+def read_bucket_digests(connection: Connection, rows: SharedRowsSql, buckets: Collection[Key] | None = None) -> Digests:
     """Return the digest of each of these buckets that has rows; None: of all. It reads the whole table."""
     query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
     totals = _fetch(
@@ -391,12 +396,12 @@ def bucket_digests(connection: Connection, rows: Rows, buckets: Collection[Key] 
     return digests if buckets is None else {key: digests[key] for key in buckets if key in digests}
 
 
-def differing_keys(left: Digests, right: Digests) -> set[Key]:
+def find_differing_keys(left: Digests, right: Digests) -> set[Key]:
     """Return the keys that only one gateway has, or whose rows differ."""
     return {key for key, _ in left.items() ^ right.items()}
 
 
-def _query_digests(connection: Connection, rows: Rows, which: sql.Composed) -> Digests:
+def _query_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> Digests:
     digests: Digests = {}
     for key, value in _fetch_digests(connection, rows, which):
         # A table that has lost its unique index may have a key twice.
@@ -404,18 +409,18 @@ def _query_digests(connection: Connection, rows: Rows, which: sql.Composed) -> D
     return digests
 
 
-def _paged_digests(connection: Connection, rows: Rows, part: Range) -> Iterator[tuple[Key, int]]:
+def _read_paged_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[tuple[Key, int]]:
     """Yield the key and digest of each row of a range, however large it is."""
-    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(listed(rows.key("t")), CHUNK_ROWS)
+    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(join_with_commas(rows.key("t")), CHUNK_ROWS)
     while True:
         page = _fetch_digests(connection, rows, _where_clause(rows, part) + order)
         yield from page
         if len(page) < CHUNK_ROWS:
             return
-        part = Range(page[-1][0], part.upto)
+        part = KeyRange(page[-1][0], part.upto)
 
 
-def _fetch_digests(connection: Connection, rows: Rows, which: sql.Composed) -> list[tuple[Key, int]]:
+def _fetch_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> list[tuple[Key, int]]:
     query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(
         _key_texts_sql(rows), _row_digest_sql(rows), rows.source, which
     )
@@ -423,7 +428,7 @@ def _fetch_digests(connection: Connection, rows: Rows, which: sql.Composed) -> l
     return [(tuple(key), value) for *key, value in _fetch(connection, rows, query, types)]
 
 
-def _fetch(connection: Connection, rows: Rows, query: sql.Composed, types: Sequence[str]) -> list[TupleRow]:
+def _fetch(connection: Connection, rows: SharedRowsSql, query: sql.Composed, types: Sequence[str]) -> list[TupleRow]:
     """Run a query on the table: on the subscriber as its owner, and on the publisher as the peer role."""
     if rows.here is None:
         return connection.execute(query).fetchall()
@@ -431,19 +436,19 @@ def _fetch(connection: Connection, rows: Rows, query: sql.Composed, types: Seque
         return owners.of(rows.here.oid).fetch(query, types)
 
 
-def _where_clause(rows: Rows, part: Range) -> sql.Composed:
+def _where_clause(rows: SharedRowsSql, part: KeyRange) -> sql.Composed:
     return sql.SQL("WHERE {}").format(_range_condition(rows, part))
 
 
-def _row_digest_sql(rows: Rows) -> sql.Composed:
-    return sql.SQL("hashtextextended({}, 0)").format(row_text(rows.fields("t")))
+def _row_digest_sql(rows: SharedRowsSql) -> sql.Composed:
+    return sql.SQL("hashtextextended({}, 0)").format(build_row_text_sql(rows.fields("t")))
 
 
-def _key_texts_sql(rows: Rows) -> sql.Composed:
-    return listed(map(text, rows.key("t")))
+def _key_texts_sql(rows: SharedRowsSql) -> sql.Composed:
+    return join_with_commas(map(build_text_sql, rows.key("t")))
 
 
-def _range_condition(rows: Rows, part: Range) -> sql.Composable:
+def _range_condition(rows: SharedRowsSql, part: KeyRange) -> sql.Composable:
     conditions = [
         rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
         for sign, bound in ((">", part.after), ("<=", part.upto))

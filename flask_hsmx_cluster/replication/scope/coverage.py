@@ -14,7 +14,7 @@ from ...core.values import write
 from ...errors import ClusterError, Finding
 from ..api import CoverageJson
 from ..rules import KEPT, NOT_DECLARED
-from .declare import Declared, draws_from_sequence, name_of, type_text
+from .declare import DeclaredScope, draws_from_sequence, format_column_type, get_qualified_name
 from .patterns import expand
 from .scope import Kind, Scope, TableScope
 
@@ -80,16 +80,16 @@ class Coverage:
 
 def build_coverage(
     metadata: MetaData | None,
-    declared: Declared,
+    declared: DeclaredScope,
     *,
     replicable: bool,
     call: Callable[[str], Mapping[str, Any]] | None = None,
 ) -> Coverage:
     """Return the coverage, with tables sorted by name.
 
-    :param call: calls a verb of the agent, which knows what the models cannot tell.
+    :param call: sends a request to the agent, which knows the tables without models.
     """
-    models = {name_of(table): table for table in metadata.tables.values()} if metadata is not None else {}
+    models = {get_qualified_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
     scope = declared.scope
     tables = {table.name: table for table in (*scope.tables, *scope.patterns)}
     if call is not None and replicable and (scope.patterns or scope.formerly_shared):
@@ -101,8 +101,8 @@ def build_coverage(
 
 
 def _merge_running_scope(declared: Scope, running: Scope) -> dict[str, TableScope]:
-    """Return the declared tables as this pair keeps them, and the tables that the agent has found by pattern."""
-    kept = declared.keeping({table.name for table in running.shared()})
+    """Return the declared tables with this pair's scope, and the tables that the agent has found by pattern."""
+    kept = declared.with_formerly_shared({table.name for table in running.shared()})
     matched = expand(declared.patterns, ((table.schema, table.table) for table in running.tables))
     return {table.name: table for table in (*matched, *kept.tables)}
 
@@ -121,7 +121,7 @@ def _table_coverage(table_scope: TableScope, model: Table | None) -> TableCovera
 
 def _field_coverage(table_scope: TableScope, column: Column[Any]) -> FieldCoverage:
     kind, why = _classify_field(table_scope, column)
-    return FieldCoverage(column.name, type_text(column), kind, column.name in table_scope.key, why)
+    return FieldCoverage(column.name, format_column_type(column), kind, column.name in table_scope.key, why)
 
 
 def _classify_field(table_scope: TableScope, column: Column[Any]) -> tuple[FieldKind, str]:

@@ -19,8 +19,8 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
 from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
-from .patterns import best_match, is_pattern
-from .scope import Scope, TableScope, condition_columns
+from .patterns import find_best_match, is_pattern
+from .scope import Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
 
 #: Key of ``info`` under which tables and columns are declared.
@@ -43,24 +43,24 @@ _SHORT = (
 )
 #: Maximum length of a string type that counts as short.
 _SHORT_TEXT = 255
-#: Where a later word of a table's name may begin. Only long words are told apart without a sign: ``accesslog``.
+#: Where a later word of a table's name may begin. Only long words are recognised without a separator: ``accesslog``.
 _LATER_WORD = re.compile("(?<=_).|(?<=[a-z])[A-Z]|(?<=.)(backup|certificate|firewall|language|licen[cs]|performance)")
 
 
 @dataclass(frozen=True)
-class Declared:
+class DeclaredScope:
     """The resolved scope and its warnings. A warning's ``field`` is the table, or table and column."""
 
     scope: Scope
     warnings: tuple[Finding, ...] = ()
 
 
-def read(
+def read_scope(
     metadata: MetaData | None,
     declarations: Mapping[str, Declaration] | None = None,
     rules: tuple[Rule, ...] = RULES,
     elsewhere: Mapping[str, MetaData] | None = None,
-) -> Declared:
+) -> DeclaredScope:
     """Return the scope of all tables of the metadata, and of those that are only declared.
 
     :param declarations: by ``table`` or ``schema.table``, for tables whose ``info`` says nothing. Both may be globs.
@@ -69,14 +69,14 @@ def read(
     """
     models = list(metadata.tables.values()) if metadata is not None else []
     registry = _Registry(declarations or {}, models)
-    choices = {table: _choose(table, registry.take(table), rules) for table in models}
-    for table in _needed_as_shared(choices):
-        choices[table] = _Choice(Shared(), NOT_DECLARED, _forced_shared_finding(table))
+    choices = {table: _choose_declaration(table, registry.claim_declaration(table), rules) for table in models}
+    for table in _find_tables_needed_as_shared(choices):
+        choices[table] = _ChosenDeclaration(Shared(), NOT_DECLARED, _build_forced_shared_finding(table))
     scopes = {table: _build_table_scope(table, choice.declaration, choice.why) for table, choice in choices.items()}
     apart = tuple(_check_other_databases(elsewhere or {}, registry, rules))
     findings = (*apart, *(choice.finding for choice in choices.values() if choice.finding))
     scope = Scope(
-        tuple(sorted((*scopes.values(), *registry.without_model()), key=lambda table: table.name)),
+        tuple(sorted((*scopes.values(), *registry.list_unclaimed()), key=lambda table: table.name)),
         findings,
         registry.patterns,
         tuple(_build_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
@@ -84,21 +84,21 @@ def read(
     warnings = list(findings)
     for table, table_scope in scopes.items():
         warnings += _check_table(table, table_scope)
-        warnings += _reference_warnings(table, table_scope, scope)
-    return Declared(scope, tuple(warnings))
+        warnings += _check_references(table, table_scope, scope)
+    return DeclaredScope(scope, tuple(warnings))
 
 
-def schema_of(table: Table) -> str:
+def get_schema(table: Table) -> str:
     """Return the schema that a table has in PostgreSQL."""
     return table.schema or "public"
 
 
-def name_of(table: Table) -> str:
+def get_qualified_name(table: Table) -> str:
     """Return ``schema.table``."""
-    return f"{schema_of(table)}.{table.name}"
+    return f"{get_schema(table)}.{table.name}"
 
 
-def type_text(column: Column[Any]) -> str:
+def format_column_type(column: Column[Any]) -> str:
     """Return a column's type as PostgreSQL calls it."""
     try:
         return column.type.compile(dialect=postgresql.dialect())  # type: ignore[no-untyped-call, unused-ignore]
@@ -169,39 +169,39 @@ class _Registry:
         }
         if len(self._by_name) < len(declarations):
             raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
-        modelled = set(map(name_of, models))
+        modelled = set(map(get_qualified_name, models))
         self._by_pattern = {
-            _scope_without_model(name, declaration): self._by_name.pop(name)
+            _build_scope_without_model(name, declaration): self._by_name.pop(name)
             for name, declaration in list(self._by_name.items())
             if is_pattern(name) and name not in modelled
         }
         self.patterns = tuple(self._by_pattern)
 
-    def take(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
-        """Return the host's declaration of a model, if any. Its own overrides a pattern's.
+    def claim_declaration(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
+        """Return the host's declaration of a model, if any. A declaration by name overrides a pattern.
 
         :param replicated: it is in the shared database. No pattern shares a table of another one.
         """
-        by_name = self._by_name.pop(name_of(table), None)
+        by_name = self._by_name.pop(get_qualified_name(table), None)
         if INFO_KEY in table.info and by_name is not None:
             raise ConfigError(
-                f"Table {name_of(table)} is declared by its info and by the scope of the extension.",
+                f"Table {get_qualified_name(table)} is declared by its info and by the scope of the extension.",
                 "Declare it in one place.",
             )
         if INFO_KEY in table.info:
-            return _parse_declaration(name_of(table), table.info[INFO_KEY])
+            return _parse_declaration(get_qualified_name(table), table.info[INFO_KEY])
         if by_name is not None:
             return by_name
-        pattern = best_match(self.patterns, schema_of(table), table.name)
+        pattern = find_best_match(self.patterns, get_schema(table), table.name)
         return self._by_pattern[pattern] if pattern and (replicated or pattern.kind == "local") else None
 
-    def without_model(self) -> list[TableScope]:
-        """Return the named tables that no model has taken."""
-        return [_scope_without_model(name, declaration) for name, declaration in self._by_name.items()]
+    def list_unclaimed(self) -> list[TableScope]:
+        """Return the tables that are declared by name but have no model."""
+        return [_build_scope_without_model(name, declaration) for name, declaration in self._by_name.items()]
 
 
 @dataclass(frozen=True)
-class _Choice:
+class _ChosenDeclaration:
     """The declaration that applies to a table, and the reason.
 
     :param finding: asks the host to declare the table.
@@ -214,18 +214,18 @@ class _Choice:
     tentative: bool = False
 
 
-def _choose(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _Choice:
+def _choose_declaration(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _ChosenDeclaration:
     """Return what applies to a table. The host's declaration overrides the rules; the default is shared."""
     if declared is not None:
-        return _Choice(declared, declared_why(declared))
+        return _ChosenDeclaration(declared, declared_why(declared))
     rule = next((rule for rule in rules if rule.fits(table.name)), None)
     if rule is None:
-        return _Choice(Shared(), NOT_DECLARED, _check_local_sounding_name(table, rules))
+        return _ChosenDeclaration(Shared(), NOT_DECLARED, _check_local_sounding_name(table, rules))
     if isinstance(rule.declaration, Shared) and rule.declaration.rows and not _can_filter(table, rule.declaration):
         why = Sentence("rule: %(why)s", why=Sentence("an interface's own address belongs to one gateway"))
-        return _Choice(Local(), why, _unfilterable_finding(table, rule.declaration), tentative=True)
+        return _ChosenDeclaration(Local(), why, _build_unfilterable_finding(table, rule.declaration), tentative=True)
     why = Sentence("rule: %(why)s", why=rule.declaration.why)
-    return _Choice(rule.declaration, why, tentative=rule.fits_variant(table.name))
+    return _ChosenDeclaration(rule.declaration, why, tentative=rule.fits_variant(table.name))
 
 
 def _can_filter(table: Table, declaration: Shared) -> bool:
@@ -235,10 +235,10 @@ def _can_filter(table: Table, declaration: Shared) -> bool:
     except ConfigError:
         return False
     columns = _columns_by_name(table)
-    return not any(isinstance(columns[name].type, types.Integer) for name in condition_columns(declaration.rows))
+    return not any(isinstance(columns[name].type, types.Integer) for name in parse_condition_columns(declaration.rows))
 
 
-def _needed_as_shared(choices: Mapping[Table, _Choice]) -> list[Table]:
+def _find_tables_needed_as_shared(choices: Mapping[Table, _ChosenDeclaration]) -> list[Table]:
     """Return the tentatively local tables that shared rows refer to, or whose columns are declared one by one."""
     tentative = [table for table, choice in choices.items() if choice.tentative]
     needed = [table for table in tentative if any(INFO_KEY in column.info for column in table.columns)]
@@ -247,58 +247,58 @@ def _needed_as_shared(choices: Mapping[Table, _Choice]) -> list[Table]:
     ]
     shared += [(table, Shared()) for table in needed]
     for table, declaration in shared:
-        for target in _referenced_tables(table, _local_columns(table, declaration)):
+        for target in _list_referenced_tables(table, _local_columns(table, declaration)):
             if target in tentative and target not in needed:
                 needed.append(target)
                 shared.append((target, Shared()))
     return needed
 
 
-def _referenced_tables(table: Table, local_columns: set[str]) -> Iterator[Table]:
+def _list_referenced_tables(table: Table, local_columns: set[str]) -> Iterator[Table]:
     """Yield the tables that a table's shared columns refer to."""
     for constraint in table.foreign_key_constraints:
         if local_columns.isdisjoint(column.name for column in constraint.columns):
-            with suppress(NoReferenceError):  # the target has no model
+            with suppress(NoReferenceError):  # the referenced table has no model
                 yield constraint.referred_table
 
 
 def _check_local_sounding_name(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
-    """Return a finding if a rule's word stands later in a table's name: ``config_backup``, but ``guest_language``."""
+    """Return a finding if a local rule's keyword occurs inside a table's name, as in ``config_backup``."""
     endings = (table.name[word.start() :] for word in _LATER_WORD.finditer(table.name))
     if not any(isinstance(rule_for(ending, rules), Local) for ending in endings):
         return None
     text = Sentence(
         "Table %(table)s is shared, but its name suggests that it belongs to one gateway. Joining replaces the "
         "second gateway's rows.",
-        table=name_of(table),
+        table=get_qualified_name(table),
     )
-    return _undeclared_finding(table, text, Sentence("Declare it local or shared."))
+    return _build_undeclared_finding(table, text, Sentence("Declare it local or shared."))
 
 
-def _forced_shared_finding(table: Table) -> Finding:
+def _build_forced_shared_finding(table: Table) -> Finding:
     text = Sentence(
         "By its name, table %(table)s belongs to one gateway. It is shared because shared rows refer to it, or "
         "because some of its columns are declared. Joining replaces the second gateway's rows.",
-        table=name_of(table),
+        table=get_qualified_name(table),
     )
-    return _undeclared_finding(
+    return _build_undeclared_finding(
         table, text, Sentence("Declare it shared, or declare it and the references to it local.")
     )
 
 
-def _unfilterable_finding(table: Table, declaration: Shared) -> Finding:
+def _build_unfilterable_finding(table: Table, declaration: Shared) -> Finding:
     text = Sentence(
         "Table %(table)s is local, because its key does not allow sharing only the rows with %(rows)s.",
-        table=name_of(table),
+        table=get_qualified_name(table),
         rows=declaration.rows,
     )
-    return _undeclared_finding(
+    return _build_undeclared_finding(
         table, text, Sentence("Declare it local or shared, or declare which of its rows are shared.")
     )
 
 
-def _undeclared_finding(table: Table, text: str, remedy: str) -> Finding:
-    return Finding("table_undeclared", text, remedy, name_of(table), blocking=False)
+def _build_undeclared_finding(table: Table, text: str, remedy: str) -> Finding:
+    return Finding("table_undeclared", text, remedy, get_qualified_name(table), blocking=False)
 
 
 def _columns_by_name(table: Table) -> dict[str, Column[Any]]:
@@ -311,7 +311,7 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
     for column in table.columns:
         if INFO_KEY in column.info and column.info[INFO_KEY] not in ("local", "shared"):
             raise ConfigError(
-                f"Column {name_of(table)}.{column.name}: {column.info[INFO_KEY]!r:.80} is not a valid declaration.",
+                f"Column {get_qualified_name(table)}.{column.name}: {column.info[INFO_KEY]!r:.80} is not a valid declaration.",
                 "Declare 'local' or 'shared'.",
             )
         if column.info.get(INFO_KEY) == "local":
@@ -320,13 +320,13 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
 
 
 def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> TableScope:
-    schema = schema_of(table)
+    schema = get_schema(table)
     key = tuple(column.name for column in table.primary_key)
     if isinstance(declaration, Local):
         for column in table.columns:
             if column.info.get(INFO_KEY, "local") != "local":
                 raise ConfigError(
-                    f"Column {name_of(table)}.{column.name} is not declared local, but its table is.",
+                    f"Column {get_qualified_name(table)}.{column.name} is not declared local, but its table is.",
                     "Declare the table as Shared(local=(...)).",
                 )
         return TableScope(schema, table.name, "local", key=key, why=why)
@@ -337,7 +337,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
         for name in names:
             if name not in _columns_by_name(table):
                 raise ConfigError(
-                    f"Table {name_of(table)}, {field}: there is no column {name!r:.80}.",
+                    f"Table {get_qualified_name(table)}, {field}: there is no column {name!r:.80}.",
                     "Use the column's name in the database.",
                 )
     for name in declaration.key or key:
@@ -373,23 +373,23 @@ def _check_other_databases(
     """Yield a finding for each shared table in another database."""
     for bind, metadata in elsewhere.items():
         for table in metadata.tables.values():
-            choice = _choose(table, registry.take(table, replicated=False), rules)
+            choice = _choose_declaration(table, registry.claim_declaration(table, replicated=False), rules)
             if isinstance(choice.declaration, Shared):
                 yield Finding(
                     "second_database",
                     Sentence(
                         "Table %(table)s is in the database of the bind %(bind)s. Only one database is "
                         "replicated, so its rows would be missing after a failover.",
-                        table=name_of(table),
+                        table=get_qualified_name(table),
                         bind=f"{bind!r:.80}",
                     ),
                     Sentence("Move it into the shared database, or declare it local."),
-                    name_of(table),
+                    get_qualified_name(table),
                     choice.why != NOT_DECLARED,
                 )
 
 
-def _scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
+def _build_scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
     """Return the scope of a table without a model, or of a pattern."""
     schema, table = name.split(".", 1)
     why = declared_why(declaration)
@@ -415,10 +415,10 @@ def _scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
 
 
 def _refuse_field(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
-    return ConfigError(f"Table {name_of(table)}, {field}: {problem}", remedy)
+    return ConfigError(f"Table {get_qualified_name(table)}, {field}: {problem}", remedy)
 
 
-def _unique_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str]]:
+def _list_unique_column_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str]]:
     """Yield the columns of each unique constraint and index, the primary key included.
 
     :param plain: only those that may identify rows: neither partial nor over expressions nor deferrable.
@@ -448,7 +448,7 @@ def _check_table(table: Table, scope: TableScope) -> list[Finding]:
     warnings = list(_check_key(table, scope))
     _check_local_columns(table, scope)
     _check_mirrored(table, scope)
-    return [*warnings, *_unique_warnings(table, scope)]
+    return [*warnings, *_check_unique_keys(table, scope)]
 
 
 def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
@@ -458,7 +458,7 @@ def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
             Sentence(
                 "Table %(table)s has no primary key. The passive gateway may read the whole table for "
                 "each row that is updated or deleted.",
-                table=name_of(table),
+                table=get_qualified_name(table),
             ),
             Sentence("Add a primary key if the table can grow large."),
             table_scope.name,
@@ -466,7 +466,7 @@ def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
         )
     if table_scope.key == tuple(column.name for column in table.primary_key):
         return
-    if frozenset(table_scope.key) not in _unique_sets(table, plain=True):
+    if frozenset(table_scope.key) not in _list_unique_column_sets(table, plain=True):
         raise _refuse_field(
             table,
             "key",
@@ -493,7 +493,7 @@ def _check_local_columns(table: Table, table_scope: TableScope) -> None:
                 "gateway could not be stored.",
                 "Make it nullable, or give it a server_default.",
             )
-        if fills_itself and any(column.name in names for names in _unique_sets(table)):
+        if fills_itself and any(column.name in names for names in _list_unique_column_sets(table)):
             raise _refuse_field(
                 table,
                 column.name,
@@ -504,15 +504,15 @@ def _check_local_columns(table: Table, table_scope: TableScope) -> None:
 
 
 def _check_mirrored(table: Table, table_scope: TableScope) -> None:
-    uniques = set(_unique_sets(table))
+    uniques = set(_list_unique_column_sets(table))
     for pair in table_scope.mirrored:
         first, other = (_columns_by_name(table)[name] for name in pair)
         both = f"{first.name}, {other.name}"
-        if type_text(first) != type_text(other):
+        if format_column_type(first) != format_column_type(other):
             raise _refuse_field(
                 table,
                 "mirrored",
-                f"{both} have the types {type_text(first)} and {type_text(other)}.",
+                f"{both} have the types {format_column_type(first)} and {format_column_type(other)}.",
                 "Give both the same type.",
             )
         if first.nullable != other.nullable:
@@ -546,10 +546,10 @@ def _is_short(kind: types.TypeEngine[Any]) -> bool:
     return isinstance(kind, _SHORT)
 
 
-def _unique_warnings(table: Table, table_scope: TableScope) -> Iterator[Finding]:
+def _check_unique_keys(table: Table, table_scope: TableScope) -> Iterator[Finding]:
     """Find unique keys on which a shared row could collide with the peer's local row and stop replication."""
-    filtered = set(condition_columns(table_scope.rows)) if table_scope.rows else set()
-    for names in sorted(_unique_sets(table), key=sorted):
+    filtered = set(parse_condition_columns(table_scope.rows)) if table_scope.rows else set()
+    for names in sorted(_list_unique_column_sets(table), key=sorted):
         if filtered <= names or not names.isdisjoint(table_scope.local):
             continue
         if any(draws_from_sequence(_columns_by_name(table)[name]) for name in names):
@@ -565,7 +565,7 @@ def _unique_warnings(table: Table, table_scope: TableScope) -> Iterator[Finding]
             Sentence(
                 "Table %(table)s: (%(names)s) is unique across shared and local rows. Replication stops "
                 "if a shared row collides with a local row on the other gateway.",
-                table=name_of(table),
+                table=get_qualified_name(table),
                 names=", ".join(sorted(names)),
             ),
             Sentence("Add %(filtered)s to that constraint.", filtered=", ".join(sorted(filtered - names))),
@@ -574,12 +574,12 @@ def _unique_warnings(table: Table, table_scope: TableScope) -> Iterator[Finding]
         )
 
 
-def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> Iterator[Finding]:
+def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> Iterator[Finding]:
     for constraint in sorted(table.foreign_key_constraints, key=lambda item: sorted(item.column_keys)):
         try:
-            other = scope.find(schema_of(constraint.referred_table), constraint.referred_table.name)
+            other = scope.find(get_schema(constraint.referred_table), constraint.referred_table.name)
         except NoReferenceError:
-            continue  # the target has no model; SQLAlchemy reports that
+            continue  # the referenced table has no model; SQLAlchemy reports that
         columns = [column.name for column in constraint.columns]
         if other is None or (table_scope.columns and not set(columns) <= set(table_scope.columns)):
             continue
@@ -592,7 +592,7 @@ def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> 
                     Sentence(
                         "Table %(table)s, %(names)s: local rows refer to the shared table %(name)s. If "
                         "the other gateway deletes such a row, the reference is left dangling.",
-                        table=name_of(table),
+                        table=get_qualified_name(table),
                         names=names,
                         name=other.name,
                     ),
@@ -625,7 +625,7 @@ def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> 
                     "Table %(table)s, %(names)s: only some rows of the referenced table %(name)s are "
                     "shared (%(rows)s). A reference to a local row is left dangling on the other "
                     "gateway.",
-                    table=name_of(table),
+                    table=get_qualified_name(table),
                     names=names,
                     name=other.name,
                     rows=other.rows,
@@ -640,7 +640,7 @@ def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> 
                 Sentence(
                     "Table %(table)s, %(names)s: the referenced table %(name)s is a bulk table and may "
                     "lag behind. The referenced row may be missing after a failover.",
-                    table=name_of(table),
+                    table=get_qualified_name(table),
                     names=names,
                     name=other.name,
                 ),
@@ -653,5 +653,5 @@ def _reference_warnings(table: Table, table_scope: TableScope, scope: Scope) -> 
 def _have_same_row_filter(constraint: ForeignKeyConstraint, table_scope: TableScope, other: TableScope) -> bool:
     """Return whether the referencing and the referenced table have the same row filter."""
     renamed = {element.column.name: element.parent.name for element in constraint.elements}
-    filtered = condition_columns(other.rows)
+    filtered = parse_condition_columns(other.rows)
     return table_scope.rows == other.rows and all(renamed.get(name) == name for name in filtered)

@@ -11,8 +11,8 @@ from sqlalchemy import MetaData
 from ...core.web.state import state
 from ..rules import Declaration, rules_where
 from .coverage import Coverage, build_coverage
-from .declare import Declared, read
-from .host_database import Models, is_postgresql, models, url_of
+from .declare import DeclaredScope, read_scope
+from .host_database import Models, find_models, get_database_url, is_postgresql
 
 
 @dataclass(frozen=True)
@@ -35,23 +35,23 @@ class HostDatabase:
 
     def url(self) -> str | None:
         """Return the URL of the host's database, or None."""
-        return self.configured_url or url_of(self.db)
+        return self.configured_url or get_database_url(self.db)
 
     def models(self) -> Models:
         """Return the host's tables."""
-        return models(self.db, self.metadata, self.configured_url)
+        return find_models(self.db, self.metadata, self.configured_url)
 
     def tables(self) -> MetaData | None:
         """Return the tables of the shared database, or None."""
         return self.models().shared
 
-    def declared(self) -> Declared:
+    def declared(self) -> DeclaredScope:
         """Return the replication scope as currently declared.
 
         :raises ConfigError: a declaration cannot work; names table and field.
         """
         tables = self.models()
-        return read(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
+        return read_scope(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
 
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.

@@ -29,7 +29,7 @@ class Models:
     elsewhere: dict[str, MetaData] = field(default_factory=dict)
 
 
-def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
+def find_models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     """Return the host's tables.
 
     :param metadata: the metadata that the host passed explicitly.
@@ -37,13 +37,13 @@ def models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     """
     binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
     if metadata is None:
-        bind = None if url else _only_bind(db)
+        bind = None if url else _find_only_bind(db)
         candidate = binds.get(bind) if bind else getattr(db, "metadata", None)
-        metadata = candidate if isinstance(candidate, MetaData) else _only_declarative_base(db)
+        metadata = candidate if isinstance(candidate, MetaData) else _find_only_declarative_base(db)
     others = {name: bound for name, bound in binds.items() if bound is not metadata and bound.tables}
     if not others:
         return Models(metadata)
-    place = _database_address(make_url(url or url_of(db) or ""))
+    place = _database_address(make_url(url or get_database_url(db) or ""))
     same = [
         others.pop(name)
         for name in list(others)
@@ -63,7 +63,7 @@ def _database_address(url: URL) -> tuple[object, ...]:
     return url.get_backend_name(), is_local or host, str(url.query.get("port", url.port or 5432)), url.database
 
 
-def _only_declarative_base(db: Any) -> MetaData | None:
+def _find_only_declarative_base(db: Any) -> MetaData | None:
     """Return the metadata of the only declarative base. Flask-SQLAlchemy-Lite does not track models."""
     if not hasattr(type(db), "engines"):
         return None
@@ -101,7 +101,7 @@ def is_postgresql(url: str | None) -> bool:
     return url is not None and make_url(url).get_backend_name() == "postgresql"
 
 
-def url_of(db: Any) -> str | None:
+def get_database_url(db: Any) -> str | None:
     """Return the URL of the database behind a Flask-SQLAlchemy object or an engine."""
     if db is None:
         return None
@@ -109,7 +109,7 @@ def url_of(db: Any) -> str | None:
         engine = db
     else:
         try:
-            bind = _only_bind(db)
+            bind = _find_only_bind(db)
             engine = db.engines[bind] if bind else db.engine
         except RuntimeError:
             raise ConfigError(
@@ -119,7 +119,7 @@ def url_of(db: Any) -> str | None:
     return str(engine.url.render_as_string(hide_password=False))
 
 
-def _only_bind(db: Any) -> str | None:
+def _find_only_bind(db: Any) -> str | None:
     """Return Flask-SQLAlchemy's only bind if there is no default database.
 
     :raises ConfigError: there are several.

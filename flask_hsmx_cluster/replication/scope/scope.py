@@ -6,7 +6,7 @@ quoted, and a row condition consists of columns of the key, literals and compari
 
 **Mirrored columns.** Two columns hold the same fact of either gateway: ``own_ip`` of gateway A is ``peer_ip`` on
 gateway B. Logical replication cannot rename columns. So both are published under their names, and a trigger on the
-subscriber swaps them (:func:`mirror_trigger_sql`). It is enabled for the replica role only: it fires in the apply
+subscriber swaps them (:func:`build_mirror_trigger_sql`). It is enabled for the replica role only: it fires in the apply
 worker, in the initial copy, and in a session that sets ``session_replication_role = replica`` to write the other
 gateway's rows, and never for the host's own writes. Both gateways have it, always; the direction of the replication
 decides where it works. It is sound under three conditions, which are checked:
@@ -34,18 +34,18 @@ from ...errors import ConfigError, Finding
 
 Kind = Literal["shared", "bulk", "local"]
 
-#: Most tables of a scope.
+#: Maximum number of tables in a scope.
 MAX_TABLES = 2000
-#: Most columns named for a table: PostgreSQL's own limit.
+#: Maximum number of columns named for a table: PostgreSQL's own limit.
 MAX_COLUMNS = 1600
-#: Longest row condition and longest reason, characters.
+#: Maximum lengths of a row condition and of a reason, characters.
 MAX_TEXT = 500
-#: Longest JSON form, characters.
+#: Maximum length of a scope's JSON form, characters.
 MAX_JSON = 4 * 1024 * 1024
 #: Name of the trigger that swaps mirrored columns.
 MIRROR_TRIGGER = "hsmx_cluster_mirror"
 
-#: Bytes of a name: longer ones PostgreSQL cuts off.
+#: Maximum length of a name, bytes. PostgreSQL truncates longer names.
 _MAX_NAME = 63
 _TOKEN = re.compile(
     r"""\s*(?:
@@ -91,21 +91,21 @@ class TableScope:
     key: tuple[str, ...] = ()
     sequences: tuple[str, ...] = ()
     why: str = ""
-    local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()  # version 0.1 lacks it, and digests must agree
+    local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()  # version 0.1 lacks this field, and the digests must agree
     label: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
         self._check_names()
         if self.kind not in get_args(Kind):
-            raise self.declaration_error("kind", f"{self.kind!r:.40} is not one of shared, bulk and local.")
+            raise self.build_declaration_error("kind", f"{self.kind!r:.40} is not one of shared, bulk and local.")
         for name in ("rows", "why"):
             text = getattr(self, name)
             if not isinstance(text, str) or len(text) > MAX_TEXT or not text.isprintable():
-                raise self.declaration_error(name, f"must be one line of at most {MAX_TEXT} characters.")
+                raise self.build_declaration_error(name, f"must be one line of at most {MAX_TEXT} characters.")
         if self.kind == "local" and (self.rows or self.columns or self.mirrored):
-            raise self.declaration_error("kind", "a local table has no shared rows, columns or mirrored pairs.")
+            raise self.build_declaration_error("kind", "a local table has no shared rows, columns or mirrored pairs.")
         if self.kind == "bulk" and self.rows:
-            raise self.declaration_error(
+            raise self.build_declaration_error(
                 "rows", "a bulk table cannot have a row condition.", "Share all its rows, or do not declare it bulk."
             )
         self._check_rows()
@@ -117,17 +117,17 @@ class TableScope:
         return f"{self.schema}.{self.table}"
 
     def swapped(self, column: str) -> str:
-        """Return which column of the peer holds what this one holds here."""
+        """Return the peer's column that corresponds to a local column. They differ for mirrored columns."""
         for first, other in self.mirrored:
             if column in (first, other):
                 return other if column == first else first
         return column
 
-    def as_peer_sees(self, row: Mapping[str, _Value]) -> dict[str, _Value]:
-        """Return a row of one gateway, by column, as the peer stores it."""
+    def mirror_row(self, row: Mapping[str, _Value]) -> dict[str, _Value]:
+        """Return a row as the peer stores it, with its mirrored columns swapped."""
         return {self.swapped(column): value for column, value in row.items()}
 
-    def declaration_error(
+    def build_declaration_error(
         self, field: str, problem: str, remedy: str = "Correct the declaration of this table."
     ) -> ConfigError:
         """Return the error for a field of this table's declaration."""
@@ -137,15 +137,15 @@ class TableScope:
         check_name(self.schema, "schema")
         check_name(self.table, "table")
         if self.schema.startswith("pg_") or self.schema in ("information_schema", "hsmx_cluster"):
-            raise self.declaration_error(
+            raise self.build_declaration_error(
                 "schema", "this schema belongs to PostgreSQL or to the cluster.", "Leave its tables out of the models."
             )
         for field in ("columns", "key", "sequences", "mirrored", "local", "label"):
             if not isinstance(getattr(self, field), tuple) or len(getattr(self, field)) > MAX_COLUMNS:
-                raise self.declaration_error(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
+                raise self.build_declaration_error(field, f"must be a tuple of at most {MAX_COLUMNS} items.")
         for pair in self.mirrored:
             if not isinstance(pair, tuple) or len(pair) != 2:
-                raise self.declaration_error("mirrored", "must be a tuple of pairs of columns.")
+                raise self.build_declaration_error("mirrored", "must be a tuple of pairs of columns.")
         named = {
             "columns": self.columns,
             "key": self.key,
@@ -157,25 +157,25 @@ class TableScope:
             for name in names:
                 check_name(name, f"{self.name}, {field}")
             if len(set(names)) < len(names):
-                raise self.declaration_error(field, "names a column twice.")
+                raise self.build_declaration_error(field, "names a column twice.")
         for name in self.sequences:
             for part in name.split(".", 1) if isinstance(name, str) else (name,):
                 check_name(part, f"{self.name}, sequences")
 
     def _check_rows(self) -> None:
         try:
-            columns = condition_columns(self.rows) if self.rows else ()
+            columns = parse_condition_columns(self.rows) if self.rows else ()
         except ValueError as error:
-            raise self.declaration_error(
+            raise self.build_declaration_error(
                 "rows",
                 f"{error} in {self.rows!r:.80}.",
                 "Use columns, literals, comparisons, IN, IS NULL, AND, OR, NOT and parentheses.",
             ) from None
         if self.rows and not columns:
-            raise self.declaration_error("rows", "the condition names no column.")
+            raise self.build_declaration_error("rows", "the condition names no column.")
         for column in columns:
             if column not in self.key:
-                raise self.declaration_error(
+                raise self.build_declaration_error(
                     "rows",
                     f"the column {column!r} is not in the table's key, so that no UPDATE could be published "
                     f"({self.why or 'rows: ' + self.rows}).",
@@ -187,12 +187,12 @@ class TableScope:
         for field, names in (("key", self.key), ("mirrored", pairs)):
             for name in names:
                 if self.columns and name not in self.columns:
-                    raise self.declaration_error(
+                    raise self.build_declaration_error(
                         field, f"the column {name!r} is not replicated.", "Do not declare it local."
                     )
         for name in pairs:
             if name in self.key:
-                raise self.declaration_error(
+                raise self.build_declaration_error(
                     "mirrored", f"the column {name!r} is in the table's key.", "Give it another key."
                 )
 
@@ -243,7 +243,7 @@ class Scope:
             for table in (*self.shared(), *patterns)
         }
 
-    def keeping(self, names: Collection[str]) -> Scope:
+    def with_formerly_shared(self, names: Collection[str]) -> Scope:
         """Return the scope in which these formerly shared tables are shared."""
         kept = {table.name: table for table in self.formerly_shared if table.name in names}
         return replace(self, tables=tuple(kept.get(table.name, table) for table in self.tables), formerly_shared=())
@@ -283,7 +283,7 @@ def check_name(name: object, what: str) -> None:
     """Raise unless the name is printable and has at most 63 bytes.
 
     :param what: what is named, for the message.
-    :raises ConfigError: it is not.
+    :raises ConfigError: the name is invalid.
     """
     if not isinstance(name, str) or not name.isprintable() or not 0 < len(name.encode()) <= _MAX_NAME:
         raise ConfigError(
@@ -292,7 +292,7 @@ def check_name(name: object, what: str) -> None:
         )
 
 
-def condition_columns(condition: str) -> tuple[str, ...]:
+def parse_condition_columns(condition: str) -> tuple[str, ...]:
     """Return the columns that a row condition names.
 
     It may consist of columns, literals, comparisons, ``IN``, ``IS NULL``, ``AND``, ``OR``, ``NOT`` and parentheses:
@@ -321,7 +321,10 @@ def condition_columns(condition: str) -> tuple[str, ...]:
 
 
 def _tokenize(condition: str) -> Iterator[tuple[str, str]]:
-    """Yield kind and text of each token. Two values in a row are refused: ``E'...'`` and ``date '...'`` among them."""
+    """Yield the kind and text of each token.
+
+    Two consecutive values, as in ``E'...'`` or ``date '...'``, are refused.
+    """
     condition = condition.rstrip()
     start = 0
     before = ""
@@ -340,7 +343,7 @@ def _tokenize(condition: str) -> Iterator[tuple[str, str]]:
         before = kind
 
 
-def mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
+def build_mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
     """Return the SQL statements that make, or renew, the triggers that swap mirrored columns. See the module.
 
     They need the schema ``hsmx_cluster``, and a role that owns the tables. The functions run in the apply worker with

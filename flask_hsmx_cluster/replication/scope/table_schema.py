@@ -15,7 +15,7 @@ from ...core.values import OMIT_DEFAULT, REQUIRED, max_length, printable, read, 
 from ...errors import Finding
 from .scope import MAX_COLUMNS, digest
 
-#: Types whose values all fit into those after them.
+#: Chains of types from narrow to wide: each type's values fit into all later types.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
 #: Limits of a layout from the peer: text length, constraints and enum labels.
 _MAX_TEXT = 2000
@@ -64,7 +64,7 @@ class LayoutJson(TypedDict):
 
 @dataclass(frozen=True)
 class Layout:
-    """One shared table as a database has it.
+    """The schema of one shared table in one database.
 
     :param name: schema and table with a dot between them.
     :param key: columns that identify a row for the replication; () if the whole row does, or nothing.
@@ -96,8 +96,8 @@ class Layout:
         return read(cls, data)
 
 
-def one_line(text: str) -> str:
-    """Return a text that fits into a layout. A long or multi-line text is cut, and gets a digest as suffix."""
+def shorten_to_line(text: str) -> str:
+    """Return a text that fits into a table layout. A long or multi-line text is cut, and gets a digest as suffix."""
     if len(text) <= _MAX_TEXT and text.isprintable():
         return text
     return f"{printable_only(text[:200], ' ')}… {digest(text)}"
@@ -106,7 +106,7 @@ def one_line(text: str) -> str:
 def compare_layouts(
     active: Mapping[str, Layout], passive: Mapping[str, Layout], active_name: str, passive_name: str
 ) -> list[Finding]:
-    """Return what keeps the active gateway's rows from being stored on the passive one, or may do so.
+    """Return the schema differences that prevent, or may prevent, storing the active gateway's rows.
 
     :param active: what the active gateway publishes, by name.
     :param passive: the same tables on the passive one, as far as it has them.
@@ -126,19 +126,19 @@ def compare_layouts(
                         name=name,
                         passive_name=passive_name,
                     ),
-                    migration_remedy(passive_name),
+                    build_migration_remedy(passive_name),
                 )
             )
     return findings
 
 
-def migration_remedy(name: str) -> str:
+def build_migration_remedy(name: str) -> str:
     """Return the remedy where a gateway's tables are older than the peer's."""
     return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
 
 
 class _TablePair:
-    """One table on both gateways."""
+    """Compares the layouts of one table on both gateways."""
 
     def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
         self._active = active
@@ -171,7 +171,7 @@ class _TablePair:
                     passive=self._p,
                     active=self._a,
                 ),
-                migration_remedy(self._p),
+                build_migration_remedy(self._p),
             )
 
     def _check_column(self, sent: ColumnLayout, passive_column: ColumnLayout) -> Iterator[Finding]:
@@ -201,7 +201,7 @@ class _TablePair:
                 ),
                 Sentence("Migrate %(active)s too. Otherwise it cannot replicate after a failover.", active=self._a)
                 if fits
-                else migration_remedy(self._p),
+                else build_migration_remedy(self._p),
                 blocking=not fits,
             )
         if passive_column.required and not sent.required:
@@ -265,7 +265,7 @@ class _TablePair:
                     other_keys=keys[1],
                     passive=self._p,
                 ),
-                joined([Sentence("Use the same key on both gateways."), migration_remedy(self._p)]),
+                joined([Sentence("Use the same key on both gateways."), build_migration_remedy(self._p)]),
             )
 
     def _check_enum_labels(self) -> Iterator[Finding]:
@@ -287,7 +287,7 @@ class _TablePair:
                     active=self._a,
                     passive=self._p,
                 ),
-                migration_remedy(self._p),
+                build_migration_remedy(self._p),
             )
 
     def _check_constraints(self) -> Iterator[Finding]:
@@ -308,7 +308,7 @@ class _TablePair:
 
 
 def fits_into(narrow: str, wide: str) -> bool:
-    """Return whether a column of the second type takes every value of one of the first."""
+    """Return whether every value of the first type fits into a column of the second type."""
     (narrow, narrow_length) = _split_type(narrow)
     (wide, wide_length) = _split_type(wide)
     for family in _WIDER:

@@ -9,7 +9,10 @@ from ...core.values import keeps_unknown_keys, named
 
 @keeps_unknown_keys
 class ArchivedTable(TypedDict):
-    """``table`` is the original's qualified name, ``copy`` its name in the archive. ``rows`` is an estimate."""
+    """One archived table.
+
+    ``table`` is the original's qualified name, ``copy`` its name in the archive, and ``rows`` an estimate.
+    """
 
     table: str
     copy: str

@@ -15,20 +15,20 @@ from psycopg import sql
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SharedTable, TableSpec, describe
+from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_one, table
-from ..postgres.row_sql import identifiers, listed
+from ..postgres.row_sql import join_identifiers, join_with_commas
 from .archive_info import Archive, ArchivedTable
-from .schema import let_owners_read
+from .schema import grant_read_to_owners
 
 #: The current archive. Older ones get a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"
 #: PostgreSQL cuts longer names, bytes.
 MAX_NAME_LENGTH: Final = 63
-#: Sets that are listed, the newest first, and tables of each, the largest first.
+#: Maximum number of archives listed (newest first), and of tables in each (largest first).
 MAX_ARCHIVES: Final = 20
 MAX_TABLES: Final = 50
-#: Tables that are dropped at once: each takes a lock.
+#: Number of tables that are dropped at once, since each takes a lock.
 DROP_BATCH_TABLES: Final = 100
 
 _ARCHIVE_NAME: Final = re.compile(rf"{ASIDE}(_[0-9]{{14}}([0-9]{{6}})?)?")
@@ -46,13 +46,13 @@ FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' O
 
 
 def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
-    """Make copies of tables. The comment of each has the table's whole name.
+    """Copy tables into the archive. Each copy's comment holds the original table's full name.
 
     :param stamp: sets them apart from other copies of the same tables.
     """
-    for source in describe(connection, [TableSpec(*name) for name in names]).values():
+    for source in describe_tables(connection, [TableSpec(*name) for name in names]).values():
         _copy_table(connection, source, stamp)
-    let_owners_read(connection)
+    grant_read_to_owners(connection)
 
 
 def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
@@ -63,19 +63,19 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
         at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
         connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
     # Values of the host's own types are kept as text: the copy must not keep a migration from dropping a type.
-    columns = listed(
+    columns = join_with_commas(
         sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
         for name, column in source.every.items()
     )
     types = [column.declared if column.type.portable else "text" for column in source.every.values()]
     with owner_rights.transaction(connection) as owners:
         rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
-        connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, identifiers(source.every), rows))
+        connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
     connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
 
 
-def rotate(connection: Connection) -> None:
+def rotate_archive(connection: Connection) -> None:
     """Rename the current archive, so that the next copy starts a new one."""
     if fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
@@ -126,7 +126,7 @@ def drop_archive(connection: Connection, name: str) -> Archive:
 
 
 def make_timestamp(connection: Connection) -> str:
-    """Return the transaction's time for names, to the microsecond: no two are the same."""
+    """Return the transaction's time in microseconds, as a unique suffix for names."""
     return str(fetch_one(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
 
 

@@ -36,7 +36,8 @@ EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN
 END
 $$;
 """
-#: The tables that have the trigger, and its condition. That is NULL if it is disabled there or on a partition.
+#: Selects the tables that have the trigger, and its condition. The condition is NULL if the trigger is disabled on the
+#: table or a partition.
 _INSTALLED: Final = b"""
 SELECT tgrelid, tgrelid::regclass::text, CASE WHEN NOT EXISTS (
     SELECT FROM pg_trigger part WHERE part.tgname = t.tgname AND part.tgenabled NOT IN ('O', 'A')
@@ -49,8 +50,8 @@ _CREATE: Final = (
 )
 
 
-def trigger_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
-    """Yield the statements that put the trigger on the filtered tables, and on no others."""
+def build_trigger_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+    """Yield the statements that install the long-value trigger on exactly the tables with a row filter."""
     installed = connection.execute(_INSTALLED, (TRIGGER,)).fetchall()
     conditions = {oid: condition for oid, _, condition in installed}
     filtered = {table.oid: table for table in tables if table.rows}
@@ -60,4 +61,4 @@ def trigger_statements(connection: Connection, tables: Iterable[SharedTable]) ->
     for oid, table in filtered.items():
         if conditions.get(oid) != table.rows:
             creation = sql.SQL(_CREATE).format(sql.Identifier(TRIGGER), table.identifier, sql.Literal(table.rows))
-            yield owner_rights.row_trigger_sql(table.identifier, creation)
+            yield owner_rights.build_row_trigger_sql(table.identifier, creation)

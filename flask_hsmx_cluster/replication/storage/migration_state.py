@@ -10,7 +10,7 @@ from typing import Final
 from ...core.i18n.sentence import Sentence
 from ...core.values import read
 from ...errors import ConfigError, Finding
-from ..postgres.catalog import SchemaMismatch, TableSpec, describe
+from ..postgres.catalog import SchemaMismatch, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_one
 from ..postgres.names import SCHEMA
 from ..rules import Local, rule_for
@@ -41,7 +41,7 @@ SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key, hsmx_cluster.node
 
 @dataclass(frozen=True)
 class MigrationState:
-    """One gateway's database. A step is named after the revision at which it starts, see :mod:`.migration_triggers`.
+    """The migration state of one database. A step is named after its starting revision; see :mod:`.migration_triggers`.
 
     :param running: the command is migrating it.
     :param migrated: the command has changed it, and the gateways have not resynced since.
@@ -59,7 +59,7 @@ class MigrationState:
 
 
 def read_state(connection: Connection) -> MigrationState | None:
-    """Return None for a gateway with version 0.1 or 0.2."""
+    """Return a database's migration state; None for a gateway with version 0.1 or 0.2."""
     if not fetch_one(connection, _IS_INSTALLED):
         return None
     state: MigrationState = read(MigrationState, fetch_one(connection, "SELECT hsmx_cluster.migration_state()"))
@@ -67,7 +67,7 @@ def read_state(connection: Connection) -> MigrationState | None:
 
 
 def exchange_steps(own: Connection, active: Connection) -> MigrationState | None:
-    """On the passive gateway: report the steps taken here, store those skipped there, and return the state there.
+    """On the passive gateway: exchange the taken and skipped migration steps with the peer, and return its state.
 
     The active gateway's new tables are shared here too, unless the migration has given this gateway rows of its own.
     """
@@ -77,14 +77,14 @@ def exchange_steps(own: Connection, active: Connection) -> MigrationState | None
         taken = fetch_one(own, "SELECT ARRAY(SELECT revision FROM hsmx_cluster.migration_step ORDER BY 1)")
         active.execute("SELECT hsmx_cluster.report_steps(%s::text[])", (taken,))
     if state is not None and state.new_tables:
-        for table in describe(own, [TableSpec(*name) for name in state.new_tables]).values():
+        for table in describe_tables(own, [TableSpec(*name) for name in state.new_tables]).values():
             if table.logged:
                 own.execute(_ADOPT, (table.oid,))
     return state
 
 
 def require_same_revision(own: Connection, active: Connection, name: str, active_name: str) -> None:
-    """Check that the rows of the active gateway mean the same here. Equal tables do not show that.
+    """Check that both gateways are at the same migration revision. Equal table layouts do not prove that.
 
     :raises SchemaMismatch: the command has migrated only one gateway, or is still running.
     """
@@ -102,9 +102,9 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
             Sentence(
                 "%(name)s has the revision %(revision)s, and %(active)s has %(active_revision)s.",
                 name=name,
-                revision=revision_name(own_state.revision),
+                revision=format_revision(own_state.revision),
                 active=active_name,
-                active_revision=revision_name(peer_state.revision),
+                active_revision=format_revision(peer_state.revision),
             ),
             Sentence(
                 "Install the new firmware on %(name)s, and run `hsmx-cluster migrate --in-place` there.",
@@ -120,7 +120,7 @@ def is_pending(*connections: Connection) -> bool:
     return any(state.running or state.migrated for state in map(read_state, connections) if state is not None)
 
 
-def revision_name(revision: str) -> str:
+def format_revision(revision: str) -> str:
     """Return a revision as Alembic's commands take it."""
     return revision or "base"
 
@@ -138,36 +138,38 @@ def unmark_migrated(connection: Connection) -> None:
     connection.execute(_UNMARK, (MIGRATED,))
 
 
-def is_unwritten(connection: Connection) -> bool:
+def differs_only_by_migration(connection: Connection) -> bool:
     """Return whether this gateway's rows differ only by a migration: it has not been active since."""
     return bool(fetch_one(connection, _UNWRITTEN, MIGRATED))
 
 
 def forget_own_rows(connection: Connection) -> None:
-    """Before every row is replaced: drop the keys, which may be of a former type, and the need for receipts."""
+    """Drop the dirty keys and the need for receipts before all rows are replaced. The keys may have a former type."""
     connection.execute("DELETE FROM hsmx_cluster.dirty_key WHERE schema_name <> %s", (SCHEMA,))
     connection.execute("UPDATE hsmx_cluster.migration_step SET has_data = false WHERE has_data")
 
 
-def undeclared_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
+def list_undeclared_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
     """Yield the new tables that are shared until a firmware declares them."""
     state = read_state(connection)
     for schema, name in state.new_tables if state else ():
         if scope.find(schema, name) is None and not isinstance(rule_for(name), Local):
-            with suppress(ConfigError):  # a name that no model could have either
+            with suppress(ConfigError):  # the name is invalid, so no model could declare this table either
                 yield TableScope(schema, name, "shared")
 
 
-def skipped_step_findings(connection: Connection, name: str) -> Iterator[Finding]:
-    """Yield a finding if this gateway's rows lack the data of a step."""
+def check_skipped_steps(connection: Connection, name: str) -> Iterator[Finding]:
+    """Yield a finding if this gateway has skipped the data changes of a migration step."""
     state = read_state(connection)
     if state is not None and state.skipped:
-        yield skipped_step_finding(name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()"))
+        yield build_skipped_step_finding(
+            name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()")
+        )
 
 
-def skipped_step_finding(name: str, step: str, active: bool) -> Finding:
-    """Return the finding about a gateway whose rows lack the data of a step."""
-    revision = revision_name(step)
+def build_skipped_step_finding(name: str, step: str, active: bool) -> Finding:
+    """Return the finding for a gateway that has skipped the data changes of a migration step."""
+    revision = format_revision(step)
     return Finding(
         "data_step_skipped",
         Sentence(

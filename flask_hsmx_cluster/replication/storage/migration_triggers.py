@@ -14,18 +14,18 @@ from .migration_config import MIGRATED, PAUSED_MESSAGE, SESSION_NAME, TICKET_SET
 
 #: The advisory lock that the command's sessions share, so that they can be found and ended.
 SESSION_LOCK: Final = 0x48534D58
-#: How long a step waits for news of the other gateway before it is refused, s. The agents exchange it.
+#: How long a migration step waits for the peer's state before it is refused, s. The agents exchange that state.
 PEER_STEPS_TIMEOUT_S: Final = 10
 
 _HELPER: Final = "LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp"
 _DEFINER: Final = f"{_HELPER} SECURITY DEFINER"
 _CONVERSION: Final = r"""\malter\s+(?:column\s+)?("[^"]+"|\w+)\s+(?:set\s+data\s+)?type\s.*\musing\M(.*)$"""
-#: What is left out of a USING expression to see whether it only casts its column.
+#: Matches the parts to strip from a USING expression, to see whether it only casts its column.
 _CASTS: Final = (
     r"""(::|\mas\s)\s*("[^"]+"|[\w.]+)+(\s+varying|\s+precision)?\s*(\([\d,\s]*\))?(\s*with(out)?\s+time\s+zone)?"""
     r"""(\[\])*|\mcast\M|[()\s"]"""
 )
-#: Matches a cast after one that may change the value. A cast to text changes none that arrives as text.
+#: Matches a cast that follows a possibly lossy cast. A cast to text is harmless for a value that arrives as text.
 _CAST_CHAIN: Final = r"(::|\mas\s)(?!\s*(text|varchar)\s*(\)|::)).*(::|\mas\s)"
 
 # These tables are not a versioned schema step, so that a downgrade stays possible.

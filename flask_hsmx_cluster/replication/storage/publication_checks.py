@@ -20,7 +20,7 @@ from ..postgres.connections import Connection
 from ..postgres.names import PUBLICATIONS, SCHEMA
 
 log = logging.getLogger(__name__)
-# These are not a versioned schema step, so that a downgrade stays possible.
+# These objects are not a versioned schema step, so that a downgrade stays possible.
 _TABLES: Final = b"""
 -- The catalog rows of the cluster's publications as they were created. The member 0 is the publication itself.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
@@ -74,13 +74,16 @@ FROM hsmx_cluster.publication_row JOIN pg_class c ON c.oid = member
 
 
 def install(connection: Connection) -> None:
-    """Create the record, or empty it if an older version has run since. Call this before replacing the functions."""
+    """Create the record of the publications, or empty it if an older version has run since.
+
+    Call this before replacing the functions.
+    """
     connection.execute(_TABLES)
     connection.execute(_FORGET_AFTER_DOWNGRADE)
 
 
-def altered_publications(connection: Connection) -> list[str]:
-    """Return the cluster's publications that somebody has changed or dropped, until that is mended."""
+def find_altered_publications(connection: Connection) -> list[str]:
+    """Return the cluster's publications that were altered or dropped, and are not repaired yet."""
     return sorted(name for (name,) in connection.execute(_ALTERED.encode(), prepare=True))
 
 
@@ -89,13 +92,13 @@ def mark_gaps(connection: Connection) -> None:
     connection.execute(f"INSERT INTO hsmx_cluster.publication_gap {_ALTERED} ON CONFLICT DO NOTHING".encode())
 
 
-def record(connection: Connection) -> None:
+def record_publications(connection: Connection) -> None:
     """Record the publications that this transaction has created."""
     connection.execute("DELETE FROM hsmx_cluster.publication_row")
     connection.execute(f"INSERT INTO hsmx_cluster.publication_row {_CATALOG_ROWS}".encode())
 
 
-def publications_with_gaps(connection: Connection) -> list[str]:
+def find_publications_with_gaps(connection: Connection) -> list[str]:
     """Return the publications whose slot has missed rows."""
     return [name for (name,) in connection.execute("SELECT publication FROM hsmx_cluster.publication_gap")]
 
@@ -104,13 +107,16 @@ def clear_gaps(connection: Connection) -> None:
     connection.execute("DELETE FROM hsmx_cluster.publication_gap")
 
 
-def tables_digest(connection: Connection) -> int:
+def read_tables_digest(connection: Connection) -> int:
     """Return a number that changes with a published table's name, columns, replica identity or triggers."""
     return int(connection.execute(_TABLES_DIGEST, prepare=True).fetchall()[0][0])
 
 
-def check_foreign(connection: Connection) -> Iterator[Finding]:
-    """Yield the other publications that make writes to a shared table fail. Take the cluster's tables out of such."""
+def check_foreign_publications(connection: Connection) -> Iterator[Finding]:
+    """Yield findings for third-party publications that break writes to shared tables.
+
+    Remove the cluster's tables from such publications.
+    """
     restricted = connection.execute(_RESTRICTED, (list(PUBLICATIONS),), prepare=True).fetchall()
     for publication, schema, name, oid, column in restricted:
         table = sql.Identifier(schema, name)

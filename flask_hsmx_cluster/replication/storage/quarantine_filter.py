@@ -18,13 +18,14 @@ STATES = (*ROW_STATES, "")
 #: The fields of a quarantined change that hold column values.
 ValueField = Literal["key", "new_row", "old_row"]
 VALUE_FIELDS: Final[tuple[ValueField, ...]] = get_args(ValueField)
-#: The ``note`` of a row is stored and compared, so these texts never change. The peer changed the row too:
+#: A row's ``note`` is stored and compared, so these texts never change. This note means that the peer changed the row
+#: too.
 CHANGED_ON_BOTH = "changed on the other gateway, too"
-#: The row was found by comparison, because the slot was lost:
+#: This note means that the row was found by comparison, because the slot was lost.
 FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
 #: Applied and discarded changes are deleted after this time.
 RETENTION_DAYS = 30
-#: Changes that one request can name.
+#: Maximum number of changes that one request can name.
 MAX_IDS = 1000
 
 Number = Annotated[int, between(0, 2**62)]
@@ -66,7 +67,7 @@ class Filter:
 
     node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
     state: str = "kept"
-    table: str = ""  #: with or without its schema
+    table: str = ""  #: the table's name, with or without its schema
     batch: str = ""  #: the id of one resync
     ids: Sequence[int] = ()
     upto: int = 0  #: the newest row that the operator has seen
@@ -75,7 +76,7 @@ class Filter:
     whole: bool = False  #: for exports: long values, and no counts
     row: int = 0  #: all changes of the same row as the change with this id
     transaction: int = 0  #: all changes that were committed with the change with this id
-    grouped: bool = False  #: only the first change of each row, every table in turn; ``after`` then counts them
+    grouped: bool = False  #: only the first change of each row, alternating between tables; ``after`` is then an offset
     decided: bool = False  #: only applied and discarded changes
 
     def page_arguments(self) -> PageArguments:

@@ -18,8 +18,8 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.catalog import Name, SharedTable, shared_tables
-from ..postgres.connections import Connection, failures, fetch_one
+from ..postgres.catalog import Name, SharedTable, read_shared_tables
+from ..postgres.connections import Connection, fetch_one, translate_errors
 from ..postgres.names import SCHEMA
 from ..postgres.pgoutput import (
     UNCHANGED,
@@ -47,12 +47,13 @@ FETCH_MESSAGES: Final = 200
 #: Rows, and bytes in them, that are held in memory before they are written.
 WRITE_ROWS: Final = 5000
 WRITE_BYTES: Final = 16 << 20
-#: Rows that are held in memory when they are shown.
+#: Number of rows held in memory while they are listed.
 FETCH_ROWS: Final = 5
 
 #: Identifies a change's transaction, and sorts transactions by their commits. Rows found by comparison have no ``xid``.
 TRANSACTION: Final = "kept_at, end_lsn, (CASE xid WHEN 0 THEN id + 4294967296 ELSE xid END)"
-# This is no step of the schema, so that a downgrade stays possible. A hash index slows down with each equal key.
+# This is not a versioned schema step, so that a downgrade stays possible. A hash index would slow down with each equal
+# key.
 _UPGRADE: Final = f"""
 ALTER TABLE hsmx_cluster.quarantine ADD COLUMN IF NOT EXISTS decided_at timestamptz;
 DROP INDEX IF EXISTS hsmx_cluster.quarantine_key;
@@ -123,10 +124,10 @@ class Slot:
 
 
 @dataclass(frozen=True)
-class Kept:
+class QuarantineResult:
     """The result of :func:`quarantine_writes`.
 
-    :param batch: None if there was nothing to keep.
+    :param batch: None if nothing was quarantined.
     """
 
     batch: UUID | None
@@ -162,8 +163,8 @@ class QuarantinedRow:
     label: str = ""
 
 
-def upgrade(own: Connection) -> None:
-    """Add what version 0.3 needs to the table, unless it is there."""
+def upgrade_table(own: Connection) -> None:
+    """Add the columns and indexes of version 0.3 to the quarantine table, unless they exist."""
     if not fetch_one(own, "SELECT to_regclass('hsmx_cluster.quarantine_transaction')"):
         own.execute(_UPGRADE.encode())
 
@@ -179,7 +180,7 @@ def build_peek_query(slot: str, upto: str, publications: Sequence[str]) -> sql.C
     ).format(slot, upto, ",".join(publications))
 
 
-class Changes:
+class ChangeKeyResolver:
     """Finds the tables and keys of a stream's changes.
 
     :param tables: as the database of the slot has them.
@@ -208,7 +209,7 @@ class Changes:
                 yield name, self._key(message.relation, message.new, old)
 
     def columns(self, relation: Relation) -> int:
-        """Return how many of a row's first columns have the whole key."""
+        """Return how many leading columns of a row are needed to cover its key."""
         return max(self._key_positions(relation), default=-1) + 1
 
     def _key(self, relation: Relation, row: Row, old: Row | None = None) -> Key | None:
@@ -237,7 +238,7 @@ class Changes:
 # Keeping -----------------------------------------------------------------------------------------------------------
 
 
-def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) -> Kept:
+def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) -> QuarantineResult:
     """Quarantine the unreplicated writes, add their keys to ``dirty_key``, and commit.
 
     :param own: connection to this gateway's database, in autocommit mode.
@@ -245,7 +246,7 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
     :raises MalformedMessage: the slot's content cannot be read, or the fork position is inside a transaction.
     """
     batch = uuid4()
-    with failures(Sentence("The quarantine cannot be written")), ExitStack() as stack:
+    with translate_errors(Sentence("The quarantine cannot be written")), ExitStack() as stack:
         own.execute("SET synchronous_commit = local")
         # Without an upper bound, a slot is read up to the flush position. If that is inside a record, PostgreSQL
         # waits for the rest, which may take many seconds on an idle server.
@@ -258,17 +259,19 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
             cursor.itersize = FETCH_MESSAGES
             cursor.execute(build_peek_query(slot.name, upto, slot.publications))
-            writer = _Writer(own, batch, source, Changes(shared_tables(own, slot.publications).values()), known)
+            writer = _Writer(
+                own, batch, source, ChangeKeyResolver(read_shared_tables(own, slot.publications).values()), known
+            )
             stream = (data for (data,) in cursor)
             writer.write_stream(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
             transactions += writer.transactions
             kept += writer.rows
         own.execute(_DIRTY, (batch,))
-    return Kept(batch if kept else None, transactions, kept)
+    return QuarantineResult(batch if kept else None, transactions, kept)
 
 
-def forget_bases(own: Connection, batch: UUID, changed: Iterable[tuple[SharedTable, Key | None]]) -> None:
-    """Drop the old rows of changes that a comparison has found, so that applying them is a conflict.
+def clear_base_rows(own: Connection, batch: UUID, changed: Iterable[tuple[SharedTable, Key | None]]) -> None:
+    """Clear the old rows of changes found by comparison, so that reapplying them is reported as a conflict.
 
     :param changed: the rows that the peer has changed since the fork; None stands for all of a table.
     """
@@ -280,10 +283,10 @@ def forget_bases(own: Connection, batch: UUID, changed: Iterable[tuple[SharedTab
 
 
 class _Writer:
-    """Writes the changes of one slot that are to be kept."""
+    """Writes the unreplicated changes of one slot to the quarantine."""
 
     def __init__(
-        self, own: Connection, batch: UUID, source: Source, changes: Changes, known: set[tuple[int, datetime]]
+        self, own: Connection, batch: UUID, source: Source, changes: ChangeKeyResolver, known: set[tuple[int, datetime]]
     ) -> None:
         self.transactions = self.rows = 0
         self._own = own
@@ -296,7 +299,7 @@ class _Writer:
         self._written_early = False
 
     def write_stream(self, stream: Iterable[bytes], fork: int, own: int) -> None:
-        """Read whole transactions, and keep those after both the fork and our last promotion."""
+        """Read whole transactions, and quarantine those after both the fork and this gateway's last promotion."""
         begin: Begin | None = None
         wanted = False
         first = 0
@@ -304,7 +307,8 @@ class _Writer:
             if isinstance(message, Begin):
                 begin = message
                 first = len(self._buffered)
-                # Decided by where the commit record begins, because that is known first; checked at the commit.
+                # The start of the commit record decides, because it is known first. The decision is checked at the
+                # commit.
                 wanted = begin.final_lsn >= max(fork, own) and (begin.xid, begin.committed_at) not in self._known
             elif isinstance(message, Origin):
                 wanted = False
@@ -405,8 +409,8 @@ def stream_rows(own: Connection, only: Filter, max_length: int) -> Generator[Qua
 
 
 @dataclass(frozen=True)
-class Group:
-    """The changes of one row.
+class RowChangeGroup:
+    """The quarantined changes of one row.
 
     :param first: the id of the first one.
     :param rows: how many rows of its table have changes.
@@ -417,14 +421,14 @@ class Group:
     rows: int
 
 
-def list_groups(own: Connection, only: Filter) -> list[Group]:
-    """Return the rows that have changes. The tables take turns, so that a busy one hides no other."""
+def list_groups(own: Connection, only: Filter) -> list[RowChangeGroup]:
+    """Return the rows that have changes, alternating between tables so that a busy table hides no other."""
     condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), count(*), count(*) OVER (PARTITION BY schema_name, table_name)
         FROM hsmx_cluster.quarantine WHERE {condition} GROUP BY schema_name, table_name, key
         ORDER BY row_number() OVER (PARTITION BY schema_name, table_name ORDER BY min(id)), 1 OFFSET %s LIMIT %s"""
-    return [Group(*group) for group in own.execute(query.encode(), (*parameters, only.after, only.limit))]
+    return [RowChangeGroup(*group) for group in own.execute(query.encode(), (*parameters, only.after, only.limit))]
 
 
 def count_rows(own: Connection, only: Filter) -> int:
@@ -439,7 +443,7 @@ def count_waiting(own: Connection) -> int:
 
 
 def read_newest_id(own: Connection) -> int:
-    """Return the id of the row that was kept last; 0 if there is none."""
+    """Return the id of the newest quarantined row; 0 if there is none."""
     return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
@@ -469,7 +473,7 @@ def read_value_part(
 
 
 def read_last_values(own: Connection, table: Name, key: Values, max_length: int) -> Values | None:
-    """Return a row as its last change with values has left it. Those of a deletion may be unknown."""
+    """Return a row's values after its last change that has values. A deletion may have none."""
     query = f"""SELECT {_TRUNCATED_VALUES.format("new_row", max_length)} FROM hsmx_cluster.quarantine
 WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
 ORDER BY id + 0 DESC LIMIT 1"""
@@ -514,5 +518,5 @@ def mark_rows(own: Connection, row_ids: Sequence[int], before: State, after: Sta
     This is for versions before 0.3, which apply row by row.
     """
     query = "UPDATE hsmx_cluster.quarantine SET state = %s WHERE id = ANY(%s) AND state = %s"
-    with failures(Sentence("The quarantine cannot be written")):
+    with translate_errors(Sentence("The quarantine cannot be written")):
         return own.execute(query, (after, list(row_ids), before)).rowcount

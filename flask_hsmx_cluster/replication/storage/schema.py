@@ -6,9 +6,9 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import identity, replica_identity, search_path
-from ..postgres.connections import Connection, DatabaseFailure, failures, fetch_one
+from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
-from ..postgres.row_sql import identifiers
+from ..postgres.row_sql import join_identifiers
 from . import event_triggers, long_values, migration_triggers, publication_checks, quarantine_store, seeding
 
 # The text of a released step is frozen, comments included. They call throttling "brake", and one run of the server a
@@ -427,8 +427,8 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
     :param peer_id: the peer, or "".
     :raises DatabaseFailure: the schema is from a newer version, or PostgreSQL refuses.
     """
-    with failures(Sentence("The cluster's tables cannot be created")), connection.transaction():
-        present = version(connection)
+    with translate_errors(Sentence("The cluster's tables cannot be created")), connection.transaction():
+        present = read_version(connection)
         if present > len(STEPS):
             raise DatabaseFailure(
                 Sentence(
@@ -445,16 +445,16 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         for step in STEPS[present:]:
             connection.execute(step.encode())
         connection.execute(_PAUSED)
-        quarantine_store.upgrade(connection)
+        quarantine_store.upgrade_table(connection)
         publication_checks.install(connection)
         connection.execute(_FUNCTIONS)
         seeding.install(connection)
         connection.execute(long_values.FUNCTION)
         connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
-        identity.install(connection)
-        replica_identity.identify_cluster_tables(connection)
-        let_owners_read(connection)
+        identity.install_identity_record(connection)
+        replica_identity.set_cluster_table_identities(connection)
+        grant_read_to_owners(connection)
         if not present:
             connection.execute(COMMIT_CHECK)
         connection.execute(
@@ -466,29 +466,31 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         )
 
 
-def let_owners_read(connection: Connection) -> None:
+def grant_read_to_owners(connection: Connection) -> None:
     """Let the owners of the database and of its shared tables read our schemas: their ``pg_dump`` reads all tables."""
-    readers = identifiers(name for (name,) in connection.execute(_OWNERS, (list(PUBLICATIONS),)))
+    readers = join_identifiers(name for (name,) in connection.execute(_OWNERS, (list(PUBLICATIONS),)))
     ours = connection.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster($|_aside)'").fetchall()
     for right in ("USAGE ON", "SELECT ON ALL TABLES IN", "SELECT ON ALL SEQUENCES IN"):
         connection.execute(
-            sql.SQL("GRANT {} SCHEMA {} TO {}").format(sql.SQL(right), identifiers(name for (name,) in ours), readers)
+            sql.SQL("GRANT {} SCHEMA {} TO {}").format(
+                sql.SQL(right), join_identifiers(name for (name,) in ours), readers
+            )
         )
 
 
-def version(connection: Connection) -> int:
+def read_version(connection: Connection) -> int:
     """Return the installed schema version, or 0."""
     if not installed(connection):
         return 0
     return int(fetch_one(connection, "SELECT version FROM hsmx_cluster.node") or 1)
 
 
-def node_id(connection: Connection) -> str:
+def read_node_id(connection: Connection) -> str:
     """Return this gateway's recorded node id, or ""."""
     return str(fetch_one(connection, "SELECT node_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
 
-def peer_id(connection: Connection) -> str:
+def read_peer_id(connection: Connection) -> str:
     """Return the peer's recorded node id, or ""."""
     return str(fetch_one(connection, "SELECT peer_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
 
@@ -500,7 +502,7 @@ def installed(connection: Connection) -> bool:
 
 def remove(connection: Connection) -> None:
     """Drop the schema including the write fence, and restore the host's tables and functions."""
-    with failures(Sentence("The cluster's tables cannot be removed")):
-        replica_identity.reset(connection)
-        search_path.unpin(connection)
+    with translate_errors(Sentence("The cluster's tables cannot be removed")):
+        replica_identity.reset_identities(connection)
+        search_path.unpin_search_paths(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

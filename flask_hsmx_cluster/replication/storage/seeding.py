@@ -14,7 +14,7 @@ from typing import Final
 
 from ..postgres.connections import Connection
 
-#: Matches the statements that are admitted on trial. A false match only delays the refusal until the commit.
+#: Matches the statements that are provisionally admitted. A false match only delays the refusal until the commit.
 _CONDITIONAL: Final = r"\minsert\s+into\M.*\m(conflict|where|except)\M|\mmerge\s+into\M"
 #: Matches an UPDATE or a DELETE up to any word of its condition. It is admitted, too, if that names columns, but no
 #: key. Programs use ``WHERE false`` to ask whether they may write.
@@ -89,7 +89,7 @@ CREATE CONSTRAINT TRIGGER after_seeding AFTER INSERT ON hsmx_cluster.seeding_che
 
 
 def install(connection: Connection) -> None:
-    """Create or update the functions that the guard calls. They are dropped with the cluster's schema."""
+    """Create or update the seeding functions that the write fence calls. They are dropped with the cluster's schema."""
     connection.execute(_OBJECTS.encode())
     if not connection.execute(_HAS_TRIGGER).rowcount:
         connection.execute(_TRIGGER)

@@ -104,7 +104,7 @@ def test_disabled_subscription_is_not_a_stall() -> None:
 
 
 class FakeReplicator(FakeWorker):
-    """A replicator that shows what a test wants."""
+    """A replicator that returns the reports that a test sets."""
 
     shared = True
 
@@ -133,7 +133,7 @@ class FakeReplicator(FakeWorker):
 
 
 class Gateway:
-    """gw-b, passive, and what its clock and the other gateway say."""
+    """The passive gateway gw-b, with a fake clock and fake peer replies."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
@@ -252,7 +252,7 @@ def test_failure_to_start_replication_raises_an_alarm_with_the_cause(gateway: Ga
     }
     gateway.poll()
     assert "not_following" not in gateway.alarms()
-    for at in range(int(FOLLOW_ALARM_DELAY_S) + 1):  # it tries again and again
+    for at in range(int(FOLLOW_ALARM_DELAY_S) + 1):  # the apply worker keeps retrying
         gateway.replicator.following["under_way"] = bool(at % 2)
         gateway.poll()
     alarm = gateway.alarms()["not_following"]
@@ -377,7 +377,7 @@ def test_database_info_is_readable_by_the_peer(gateway: Gateway) -> None:
     assert info["alarms"] == [{**{key: MISSING[key] for key in ("key", "text", "remedy")}, "severity": "critical"}]
 
 
-def test_a_full_disk_is_named_although_the_database_no_longer_answers(
+def test_full_disk_is_reported_even_if_the_database_is_unresponsive(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gateway.replicator.directory = "/data"

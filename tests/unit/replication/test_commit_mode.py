@@ -16,18 +16,18 @@ from flask_hsmx_cluster.replication.failover.commit_mode import (
 )
 
 LOOK_INTERVAL_S = 0.2
-BYTES = 300.0  #: of a transaction
+BYTES = 300.0  #: WAL bytes per transaction
 
 
 @dataclass
-class Model:
-    """Clients that never pause, and a gateway that applies what they write.
+class ThrottleModel:
+    """A simulation of busy clients, and of a follower that applies their writes.
 
-    :param clients: how many.
+    :param clients: the number of clients.
     :param each_s: what one of their transactions takes unless it is slowed, s.
     :param applies: transactions that the other gateway applies in a second.
     :param behind: transactions that it has still to apply.
-    :param told_every: it tells how far it is with each of so many looks.
+    :param told_every: the follower reports its position once in this many polls.
     """
 
     clients: int
@@ -62,7 +62,7 @@ class Model:
         return ms
 
     def until_caught_up(self, most_s: float) -> None:
-        """Go on until all that was written at the last look is applied, as commits begin to wait then."""
+        """Run until all writes up to the last poll are applied, which is when commits become synchronous."""
         while True:
             before = self.written
             self.step()
@@ -82,19 +82,19 @@ class Model:
 def test_throttle_lets_a_follower_at_half_speed_catch_up_in_time(
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
-    """In twice the time that it would take if nobody wrote, and some seconds."""
+    """The limit is twice the catch-up time without any writers, plus some seconds."""
     slowest = clients / (each_s + MAX_DELAY_MS / 1000)
     fastest = clients / each_s
     applies = 2 * slowest + share * max(0.0, fastest - 2 * slowest)
-    model = Model(clients, each_s, applies, behind_s * applies, told_every)
-    learnt_s = (told_every + 8) * LOOK_INTERVAL_S  # until it is at its most
+    model = ThrottleModel(clients, each_s, applies, behind_s * applies, told_every)
+    learnt_s = (told_every + 8) * LOOK_INTERVAL_S  # until the delay is at its maximum
     written_meanwhile = fastest * (CATCH_UP_TARGET_S + learnt_s)
     model.until_caught_up(CATCH_UP_TARGET_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
 
 def test_follower_never_catches_up_without_the_throttle() -> None:
-    """What the model is for."""
-    model = Model(clients=4, each_s=0.0015, applies=1600, behind=3000)
+    """Shows that the model needs the throttle."""
+    model = ThrottleModel(clients=4, each_s=0.0015, applies=1600, behind=3000)
     model.throttle.update = lambda *_: 0  # type: ignore[method-assign]
     with pytest.raises(AssertionError, match="does not catch up"):
         model.until_caught_up(600)
@@ -103,7 +103,7 @@ def test_follower_never_catches_up_without_the_throttle() -> None:
 
 @given(clients=st.integers(1, 16), each_s=st.floats(0.001, 0.05), behind=st.floats(0, 100_000))
 def test_throttle_stays_off_if_the_follower_catches_up_anyway(clients: int, each_s: float, behind: float) -> None:
-    model = Model(clients, each_s, 0, behind)
+    model = ThrottleModel(clients, each_s, 0, behind)
     model.applies = model.rate(0) + behind / (CATCH_UP_TARGET_S - 1)
     model.until_caught_up(CATCH_UP_TARGET_S + 1)
     assert set(model.delays) == {0}

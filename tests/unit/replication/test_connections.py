@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.core.i18n.sentence import Sentence, keys_in
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
 
 FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
 
@@ -31,6 +31,6 @@ def test_stopped_server_is_reported_as_not_running(tmp_path: Path) -> None:
     ],
 )
 def test_connection_error_names_its_cause(error: psycopg.Error, text: str) -> None:
-    with pytest.raises(DatabaseFailure) as caught, failures(Sentence("It failed")):
+    with pytest.raises(DatabaseFailure) as caught, translate_errors(Sentence("It failed")):
         raise error
     assert caught.value.message == f"It failed{text}"

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.checks.differences import (
     START_DELAY_S,
     DifferenceMonitor,
 )
-from flask_hsmx_cluster.replication.checks.verify_task import result_as_json
+from flask_hsmx_cluster.replication.checks.verify_task import serialize_result
 from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult
 
 EQUAL = TableResult("voucher", key_columns=("id",))
@@ -25,7 +25,7 @@ UNREADABLE = TableResult("voucher", problem="It is locked.")
 RUNS = itertools.count()
 
 
-def cluster_in(directory, role="passive"):
+def build_cluster(directory, role="passive"):
     directory.mkdir(exist_ok=True)
     nodes = [SimpleNamespace(node_id="a" * 32), SimpleNamespace(node_id="b" * 32)]
     settings = SimpleNamespace(nodes=nodes)
@@ -34,7 +34,7 @@ def cluster_in(directory, role="passive"):
     )
 
 
-def monitor_of(cluster):
+def build_monitor(cluster):
     return DifferenceMonitor(cluster, cluster.state_dir)
 
 
@@ -43,7 +43,7 @@ def finished_comparison(*tables, repaired=None):
         "mode": "scheduled",
         "ended_at": "2020-01-01T00:00:00+00:00",
         "ended_s": boot_time_s() + next(RUNS) / 1e6,
-        "result": result_as_json(VerifyResult(tables, 1.0)) if tables else None,
+        "result": serialize_result(VerifyResult(tables, 1.0)) if tables else None,
         "repaired": repaired,
     }
 
@@ -61,12 +61,12 @@ def due_after(monitor, seconds):
 
 @pytest.fixture
 def cluster(tmp_path):
-    return cluster_in(tmp_path)
+    return build_cluster(tmp_path)
 
 
 @pytest.fixture
 def monitor(cluster):
-    return monitor_of(cluster)
+    return build_monitor(cluster)
 
 
 def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor):
@@ -76,7 +76,7 @@ def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor
 
 def test_difference_raises_an_alarm_and_fails_the_proof_across_a_restart(cluster, monitor):
     monitor.observe(finished_comparison(DIFFERENT))
-    restarted = monitor_of(cluster)
+    restarted = build_monitor(cluster)
     assert alarms(restarted) == ["data_differs"]
     assert [(proof.holds, "voucher" in proof.text) for proof in restarted.proofs()] == [(False, True)]
 
@@ -99,7 +99,7 @@ def test_difference_lasts_until_a_repair_or_an_equal_comparison(monitor, state, 
     assert alarms(monitor) == (["data_differs"] if lasts else [])
 
 
-def test_an_older_report_changes_nothing(monitor):
+def test_older_comparison_report_is_ignored(monitor):
     older = finished_comparison(DIFFERENT)
     monitor.observe(finished_comparison(EQUAL))
     monitor.observe(older)
@@ -107,7 +107,7 @@ def test_an_older_report_changes_nothing(monitor):
 
 
 def test_merge_adopts_only_newer_findings(monitor, tmp_path):
-    other = monitor_of(cluster_in(tmp_path / "other", "active"))
+    other = build_monitor(build_cluster(tmp_path / "other", "active"))
     monitor.observe(finished_comparison(DIFFERENT))
     other.merge(monitor.findings)
     assert alarms(other) == ["data_differs"]
@@ -122,7 +122,7 @@ def test_findings_are_cleared_when_a_gateway_joins_again(cluster, monitor):
     node = cluster.nodes.pop()
     monitor.maintain()
     cluster.nodes.append(node)
-    assert alarms(monitor_of(cluster)) == []
+    assert alarms(build_monitor(cluster)) == []
 
 
 def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(monitor):
@@ -139,7 +139,7 @@ def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restar
     assert not due_after(monitor, START_DELAY_S - 1)
     assert due_after(monitor, START_DELAY_S + 1)
     monitor.observe(finished_comparison(EQUAL))
-    for agent in (monitor, monitor_of(cluster)):
+    for agent in (monitor, build_monitor(cluster)):
         assert not due_after(agent, COMPARE_INTERVAL_S - 600)
         assert due_after(agent, COMPARE_INTERVAL_S + 600)
     assert not monitor.is_due(False, boot_time_s() + 2 * COMPARE_INTERVAL_S)
@@ -152,16 +152,16 @@ def test_reboot_or_clock_step_does_not_postpone_the_comparison(cluster, monitor,
     saved = json.loads(path.read_text())
     saved["due"] |= {"boot_id": "former", "wall": (datetime.now(UTC) + timedelta(hours=hours_left)).isoformat()}
     path.write_text(json.dumps(saved))
-    assert due_after(monitor_of(cluster), START_DELAY_S + 1) == due
+    assert due_after(build_monitor(cluster), START_DELAY_S + 1) == due
 
 
 def test_a_known_difference_is_checked_once_after_a_resync(monitor):
     monitor.observe(finished_comparison(DIFFERENT) | {"ended_s": boot_time_s() - 1})
     assert due_after(monitor, RECHECK_DELAY_S + 1)
-    monitor.note_start(boot_time_s() + RECHECK_DELAY_S + 1)
+    monitor.record_start(boot_time_s() + RECHECK_DELAY_S + 1)
     assert not monitor.is_due(True, boot_time_s() + START_DELAY_S + 1)
 
 
-def test_a_damaged_file_makes_the_comparison_due(cluster):
+def test_corrupt_state_file_makes_the_comparison_due(cluster):
     (cluster.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
-    assert due_after(monitor_of(cluster), START_DELAY_S + 1)
+    assert due_after(build_monitor(cluster), START_DELAY_S + 1)

@@ -49,7 +49,7 @@ def test_demotion_never_expires_and_ends_the_follower_reports(replicator: Replic
     ("error", "text"),
     [(psycopg.DataError("out of range"), "The database operation failed"), (KeyError("x"), "an internal error")],
 )
-def test_exception_becomes_an_error_for_people(
+def test_exception_becomes_a_readable_error_reply(
     replicator: Replicator, monkeypatch: pytest.MonkeyPatch, error: Exception, text: str
 ) -> None:
     def fail() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication.events import DataEvent, events_between
+from flask_hsmx_cluster.replication.events import DataEvent, derive_events
 
 IDLE = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
 QUIET = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
@@ -26,8 +26,8 @@ def report_with(following: Any = None, quarantined: int = 0, verify: Any = None,
 
 
 def between(before: dict[str, Any], now: dict[str, Any]) -> list[DataEvent]:
-    assert events_between(now, now, "gw-b") == [], "what stays as it is is told once"
-    return events_between(before, now, "gw-b")
+    assert derive_events(now, now, "gw-b") == [], "what stays as it is is told once"
+    return derive_events(before, now, "gw-b")
 
 
 def event_kinds(before: dict[str, Any], now: dict[str, Any]) -> list[str]:

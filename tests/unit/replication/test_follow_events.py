@@ -9,7 +9,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication.events import events_between
+from flask_hsmx_cluster.replication.events import derive_events
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.resync import follow
 from tests.support.waiting import within
@@ -48,4 +48,4 @@ def test_consecutive_failures_yield_one_event(
         assert within(1, lambda: not task.under_way())
         states.append(task.state())
     reports = [{"following": state} for state in states]
-    assert [event.kind for pair in pairwise(reports) for event in events_between(*pair, "gw-b")] == expected
+    assert [event.kind for pair in pairwise(reports) for event in derive_events(*pair, "gw-b")] == expected

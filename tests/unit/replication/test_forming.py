@@ -109,7 +109,7 @@ def state_of(world: World) -> list[Any]:
 
 
 def findings_of_join(world: World) -> list[Finding]:
-    """Join, which is to be refused with nothing changed, and return all that was found."""
+    """Attempt a join that must be refused without changes, and return its findings."""
     code = world.a.service.create(settings_of_one())["code"]
     before = state_of(world)
     with pytest.raises(ChecksFailed) as refused:

@@ -27,7 +27,7 @@ REPORT: dict[str, Any] = {
 
 
 class Clock:
-    """Time that passes where it is waited for."""
+    """A fake clock that advances when code sleeps."""
 
     now = 100.0
 
@@ -39,7 +39,7 @@ class Clock:
 
 
 class FakeReplicator(FakeWorker):
-    """Answers every verb, or with ``refusal`` none."""
+    """Answers every request, or refuses all if ``refusal`` is set."""
 
     refusal: ClusterError | None = None
     shared = True
@@ -50,7 +50,7 @@ class FakeReplicator(FakeWorker):
         self.clock = Clock()
         self.asked: list[str] = []
         self.following: dict[str, Any] = REPORT["following"]
-        #: Whether the other gateway confirms a write, and what that takes, s; the last one goes on for ever.
+        #: For each test write: whether the peer confirms it, and after how long, s. The last entry repeats.
         self.confirmations = [(True, 0.002)]
 
     def ask(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
@@ -86,7 +86,7 @@ def build_manager(directory: Path, replicator: Any) -> ReplicationManager:
     return ReplicationManager(cluster, config, store, heartbeat, rpc, replicator)
 
 
-def status_of(replication: ReplicationManager) -> Any:
+def get_status(replication: ReplicationManager) -> Any:
     snapshot: Any = {"data": {}}
     return replication.section(snapshot)
 
@@ -108,18 +108,18 @@ def test_status_shows_a_problem_while_the_report_is_outdated(
     replication: ReplicationManager, replicator: FakeReplicator
 ) -> None:
     replication.poll()
-    assert status_of(replication) == {**REPORT, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
+    assert get_status(replication) == {**REPORT, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
     replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     with pytest.raises(RequestRefused):
         replication.poll()
-    replication.set_up()  # nothing to be changed: that is no news of the database
-    assert (status_of(replication)["problem"], status_of(replication)["remedy"]) == (
+    replication.set_up()  # an unchanged configuration says nothing about the database's state
+    assert (get_status(replication)["problem"], get_status(replication)["remedy"]) == (
         "PostgreSQL does not answer.",
         "Start it.",
     )
     replicator.refusal = None
     replication.poll()
-    assert status_of(replication)["problem"] == ""
+    assert get_status(replication)["problem"] == ""
 
 
 def test_set_up_job_during_cluster_creation_removes_nothing(
@@ -131,14 +131,14 @@ def test_set_up_job_during_cluster_creation_removes_nothing(
     with replication.preparing_new_cluster():
         replication.set_up()
         assert replicator.asked[-1] == "configure"
-    replication.set_up()  # no cluster has come of it
+    replication.set_up()  # no cluster was created
     assert replicator.asked[-1] == "forget"
 
 
 def test_unfinished_leave_is_completed_once_after_a_restart(
     tmp_path: Path, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its subscription kept a password that was no longer valid, and its guard stayed on the tables."""
+    """Otherwise the subscription with its outdated password, and the write fence, would remain."""
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
     replication = build_manager(tmp_path, replicator)
     monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
@@ -150,7 +150,7 @@ def test_unfinished_leave_is_completed_once_after_a_restart(
 def test_late_network_cards_keep_the_databases_cluster_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It was taken for one that had left: it needed a new first copy, and what it alone had was set aside."""
+    """A gateway that waits for its network cards has not left, and must not need a new initial copy."""
     without_real_links(monkeypatch)
     with in_memory() as root:
         world = World(root)
@@ -190,7 +190,7 @@ def test_unprepared_database_is_reported_with_its_remedy(tmp_path: Path, replica
     replication = build_manager(tmp_path, replicator)
     with pytest.raises(RequestRefused):
         replication.set_up()
-    status = status_of(replication)
+    status = get_status(replication)
     assert not status["set_up"]
     assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
@@ -280,7 +280,7 @@ def test_join_reports_in_time_why_replication_has_not_started(
 
     def sleep(seconds: float) -> None:
         clock.now += seconds
-        replication.poll()  # as the job does
+        replication.poll()  # as the periodic job does
 
     monkeypatch.setattr(clock, "sleep", sleep)
     replicator.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}

@@ -2,36 +2,36 @@
 
 from __future__ import annotations
 
-from flask_hsmx_cluster.replication.manager import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinks
+from flask_hsmx_cluster.replication.manager import FORMER_ADDRESS_MAX_AGE_S, LINK_RECOVERY_DELAY_S, DataLinkSelector
 
 SYNC = "10.99.0.2"
 BACKUP = "10.98.0.2"
 BOTH = [SYNC, BACKUP]
 
 
-def order(links: DataLinks, now: float, sync: str = "up", backup: str = "up") -> list[str]:
+def order(links: DataLinkSelector, now: float, sync: str = "up", backup: str = "up") -> list[str]:
     return links.order(BOTH, {SYNC: sync, BACKUP: backup}, now)
 
 
 def test_sync_link_is_preferred() -> None:
-    assert order(DataLinks(), 100.0) == BOTH
+    assert order(DataLinkSelector(), 100.0) == BOTH
 
 
 def test_link_that_is_or_was_recently_down_comes_last() -> None:
-    links = DataLinks()
+    links = DataLinkSelector()
     assert order(links, 100.0, sync="down") == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S - 0.1) == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S) == BOTH
 
 
 def test_order_stays_if_all_links_are_down() -> None:
-    links = DataLinks()
+    links = DataLinkSelector()
     assert order(links, 100.0, sync="down", backup="down") == BOTH
     assert order(links, 101.0, sync="unknown", backup="down") == BOTH
 
 
 def test_former_peer_addresses_stay_admitted_for_a_while() -> None:
-    links = DataLinks()
+    links = DataLinkSelector()
     assert links.former_addresses("b", BOTH, [], 100.0) == []
     changed = ["10.97.0.2", BACKUP]
     assert links.former_addresses("b", changed, [], 101.0) == [SYNC]

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.config import config_from
+from flask_hsmx_cluster.replication.config import parse_config
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.worker import ReplicationWorker
 from .test_manager import FakeReplicator, build_manager
 
 
-def manager_of(directory: Path, replicator: FakeReplicator) -> ReplicationManager:
+def build_configured_manager(directory: Path, replicator: FakeReplicator) -> ReplicationManager:
     (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
     manager = build_manager(directory, replicator)
     vars(manager._config)["database_url"] = None
@@ -29,7 +29,7 @@ def manager_of(directory: Path, replicator: FakeReplicator) -> ReplicationManage
 def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     replicator = FakeReplicator()
     monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
-    manager = manager_of(tmp_path, replicator)
+    manager = build_configured_manager(tmp_path, replicator)
     manager._report = {"checks": {"renew": True, "number": 1}}
     replicator.asked.clear()
     replicator.frozen = True
@@ -45,7 +45,7 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
 
 def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Path) -> None:
     replicator: Any = FakeReplicator()
-    manager = manager_of(tmp_path, replicator)
+    manager = build_configured_manager(tmp_path, replicator)
     local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
     manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
     peers = [SimpleNamespace(node_id="b" * 32)]
@@ -57,7 +57,7 @@ def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Pa
     assert manager.get_database_info()["scope"].keys() == {"public.licenses"}
     for expected in (shared, local):
         manager.set_up()
-        assert config_from(manager._applied_setup or {}).scope.tables == (expected,)
+        assert parse_config(manager._applied_setup or {}).scope.tables == (expected,)
         assert any(alarm.key == "scopes_kept" for alarm in manager._alarms._current_alarms(None)) == (
             expected is shared
         )
@@ -66,12 +66,12 @@ def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Pa
 
 @pytest.mark.parametrize("older_agent", [False, True])
 def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
-    setup = dict(manager_of(tmp_path, FakeReplicator())._applied_setup or {})
+    setup = dict(build_configured_manager(tmp_path, FakeReplicator())._applied_setup or {})
     if older_agent:
         del setup["commit_events"]
     written: list[dict[str, Any]] = []
     agent: Any = SimpleNamespace(write=written.append)
     worker = ReplicationWorker(agent, agent)
-    worker._replicator._setup = config_from(setup)
+    worker._replicator._setup = parse_config(setup)
     worker._report_commit(True)
     assert written == ([] if older_agent else [{"event": "commit", "waited": True}])

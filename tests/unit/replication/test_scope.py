@@ -31,8 +31,13 @@ from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication import rules
 from flask_hsmx_cluster.replication.rules import Local, Shared
 from flask_hsmx_cluster.replication.scope import scope
-from flask_hsmx_cluster.replication.scope.declare import read
-from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, condition_columns, mirror_trigger_sql
+from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.scope import (
+    Scope,
+    TableScope,
+    build_mirror_trigger_sql,
+    parse_condition_columns,
+)
 
 ROWS = "scope = 'shared'"
 
@@ -41,19 +46,19 @@ def id_column() -> Column[Any]:
     return Column("id", Integer, primary_key=True)
 
 
-def table_of(*columns: Any, **info: Any) -> MetaData:
+def build_metadata(*columns: Any, **info: Any) -> MetaData:
     metadata = MetaData()
     Table("t", metadata, *columns, info={"cluster": info["cluster"]} if info else {})
     return metadata
 
 
 def read_one(*columns: Any, **info: Any) -> TableScope:
-    return read(table_of(*columns, **info)).scope.tables[0]
+    return read_scope(build_metadata(*columns, **info)).scope.tables[0]
 
 
 def refused(metadata: MetaData, **options: Any) -> str:
     with pytest.raises(ConfigError) as caught:
-        read(metadata, **options)
+        read_scope(metadata, **options)
     assert caught.value.remedy
     return caught.value.message
 
@@ -87,7 +92,7 @@ def refused(metadata: MetaData, **options: Any) -> str:
 def test_default_rules_match_the_manual(table: str, kind: str) -> None:
     metadata = MetaData()
     Table(table, metadata, id_column())
-    (table_scope,) = read(metadata).scope.tables
+    (table_scope,) = read_scope(metadata).scope.tables
     assert table_scope.kind == kind
     assert table_scope.why.startswith("rule: ") or table_scope.why == rules.NOT_DECLARED
 
@@ -95,7 +100,7 @@ def test_default_rules_match_the_manual(table: str, kind: str) -> None:
 def test_wan_interface_addresses_are_local_rows() -> None:
     metadata = MetaData()
     Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
-    (table_scope,) = read(metadata).scope.tables
+    (table_scope,) = read_scope(metadata).scope.tables
     assert (table_scope.kind, table_scope.rows, table_scope.key) == ("shared", "kind <> 'wan'", ("kind", "id"))
 
 
@@ -104,7 +109,7 @@ def test_lan_interfaces_can_be_configured_as_local() -> None:
     Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
     for table in ("lan_address", "wan_address", "voucher", "firewall_rule"):
         Table(table, metadata, id_column())
-    by_table = {item.table: item for item in read(metadata, rules=rules.rules_where("lan")).scope.tables}
+    by_table = {item.table: item for item in read_scope(metadata, rules=rules.rules_where("lan")).scope.tables}
     assert by_table["interface"].rows == "kind <> 'lan'"
     assert "LAN" in by_table["interface"].why
     assert {name: item.kind for name, item in by_table.items() if name != "interface"} == {
@@ -122,7 +127,7 @@ def test_a_declaration_beats_the_rules() -> None:
     metadata = MetaData()
     Table("language", metadata, id_column(), info={"cluster": "shared"})
     Table("voucher", metadata, id_column(), info={"cluster": Local("each desk sells its own")})
-    by_table = {item.table: (item.kind, item.why) for item in read(metadata).scope.tables}
+    by_table = {item.table: (item.kind, item.why) for item in read_scope(metadata).scope.tables}
     assert by_table == {"language": ("shared", "declared"), "voucher": ("local", "declared: each desk sells its own")}
 
 
@@ -132,12 +137,12 @@ def test_a_declaration_beats_the_rules() -> None:
 )
 def test_declarations_accept_keywords_and_objects(word: object, kind: str) -> None:
     assert read_one(id_column(), cluster=word).kind == kind
-    named = read(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
+    named = read_scope(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
     assert (named.schema, named.table, named.kind, named.why) == ("public", "radacct", kind, "declared")
 
 
 def test_tables_without_models_can_be_declared() -> None:
-    declared = read(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
+    declared = read_scope(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
     assert declared is not None
     assert declared.rows == ROWS
     for wrong in (Shared(local=("a",)), Shared(mirrored=(("a", "b"),)), Shared(rows=ROWS), "yes", None, 7):
@@ -145,7 +150,7 @@ def test_tables_without_models_can_be_declared() -> None:
 
 
 def test_duplicate_declaration_is_refused() -> None:
-    assert "public.t" in refused(table_of(id_column(), cluster="shared"), declarations={"t": "shared"})
+    assert "public.t" in refused(build_metadata(id_column(), cluster="shared"), declarations={"t": "shared"})
     assert "twice" in refused(MetaData(), declarations={"t": "shared", "public.t": "local"})
     assert "7" in refused(MetaData(), declarations={7: "shared"})
 
@@ -269,7 +274,7 @@ def scope_column() -> Column[Any]:
 def test_declarations_that_would_break_replication_are_refused(
     columns: list[Any], declared: object, fragments: list[str]
 ) -> None:
-    message = refused(table_of(*columns, cluster=declared))
+    message = refused(build_metadata(*columns, cluster=declared))
     assert "public.t" in message
     for word in fragments:
         assert word in message
@@ -310,8 +315,8 @@ def test_reference_from_a_shared_table_to_a_local_one_is_refused() -> None:
     assert "public.child" in message
     assert "parent_id" in message
     assert "public.parent" in message
-    assert read(two_tables(Shared(local=("parent_id",)), "local", reference())).warnings == ()
-    assert read(two_tables("shared", "shared", reference())).warnings == ()
+    assert read_scope(two_tables(Shared(local=("parent_id",)), "local", reference())).warnings == ()
+    assert read_scope(two_tables("shared", "shared", reference())).warnings == ()
 
 
 @pytest.mark.parametrize(
@@ -322,7 +327,7 @@ def test_reference_from_a_shared_table_to_a_local_one_is_refused() -> None:
     ],
 )
 def test_risky_foreign_keys_get_a_warning(child: str, parent: str, key: str) -> None:
-    (warning,) = read(two_tables(child, parent, reference())).warnings
+    (warning,) = read_scope(two_tables(child, parent, reference())).warnings
     assert (warning.key, warning.blocking, warning.field) == (key, False, "public.child.parent_id")
 
 
@@ -341,17 +346,17 @@ def test_reference_to_a_row_filtered_table_is_checked() -> None:
         )
         return metadata
 
-    (warning,) = read(both("shared")).warnings
+    (warning,) = read_scope(both("shared")).warnings
     assert warning.key == "reference_to_rows"
     assert ROWS in warning.text
-    assert read(both(Shared(rows=ROWS))).warnings == ()
+    assert read_scope(both(Shared(rows=ROWS))).warnings == ()
 
 
 def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> None:
-    metadata = table_of(
+    metadata = build_metadata(
         scope_column(), id_column(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS)
     )
-    (warning,) = read(metadata).warnings
+    (warning,) = read_scope(metadata).warnings
     assert warning.key == "unique_rows"
     assert "address" in warning.text
     assert "scope" in warning.remedy
@@ -370,7 +375,7 @@ def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> Non
     ],
 )
 def test_valid_row_filters_are_accepted(condition: str, columns: tuple[str, ...]) -> None:
-    assert condition_columns(condition) == columns
+    assert parse_condition_columns(condition) == columns
 
 
 @pytest.mark.parametrize(
@@ -403,13 +408,13 @@ def test_valid_row_filters_are_accepted(condition: str, columns: tuple[str, ...]
 )
 def test_row_filters_beyond_comparisons_are_refused(condition: str) -> None:
     with pytest.raises(ValueError):
-        condition_columns(condition)
+        parse_condition_columns(condition)
 
 
 @given(st.text("ab()'\"; -*/\\$,=<>nNoOtTrR1.", max_size=30))
 def test_row_filter_cannot_escape_its_parentheses(condition: str) -> None:
     try:
-        condition_columns(condition)
+        parse_condition_columns(condition)
     except ValueError:
         return
     bare = ""
@@ -460,7 +465,7 @@ def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
         Column('Zimmer-"Nr."', Integer, key="room"),
     )
     Table("guest_tag", metadata, Column("guest", Integer))
-    declared = read(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
+    declared = read_scope(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
     assert [(table_scope.name, table_scope.columns) for table_scope in declared.scope.shared()] == [
         ("public.Order Details v1.2", ("Stay No",)),
         ("public.guest_tag", ()),
@@ -582,7 +587,7 @@ def test_arbitrary_scope_input_is_refused_or_harmless(tables: list[dict[str, Any
         for name in (table.schema, table.table, *table.key, *table.columns, *sum(table.mirrored, ())):
             assert name.replace("$", "_").isidentifier()
             assert len(name.encode()) <= 63
-        assert not table.rows or set(condition_columns(table.rows)) <= set(table.key)
+        assert not table.rows or set(parse_condition_columns(table.rows)) <= set(table.key)
 
 
 # ---- mirrored ----
@@ -591,15 +596,15 @@ def test_arbitrary_scope_input_is_refused_or_harmless(tables: list[dict[str, Any
 def test_mirrored_columns_are_swapped_for_the_peer() -> None:
     iface = FULL.tables[1]
     row = {"scope": "shared", "id": 7, "own": "10.0.0.1", "peer": "10.0.0.2"}
-    assert iface.as_peer_sees(row) == {"scope": "shared", "id": 7, "own": "10.0.0.2", "peer": "10.0.0.1"}
-    assert iface.as_peer_sees(iface.as_peer_sees(row)) == row
+    assert iface.mirror_row(row) == {"scope": "shared", "id": 7, "own": "10.0.0.2", "peer": "10.0.0.1"}
+    assert iface.mirror_row(iface.mirror_row(row)) == row
 
 
 def test_mirror_trigger_fires_only_for_the_apply_worker() -> None:
-    statements = mirror_trigger_sql(FULL)
+    statements = build_mirror_trigger_sql(FULL)
     text = "\n".join(statements)
     assert 'SELECT NEW."peer", NEW."own" INTO NEW."own", NEW."peer"' in text
     assert 'ALTER TABLE "public"."iface" ENABLE REPLICA TRIGGER hsmx_cluster_mirror' in text
     assert "ENABLE ALWAYS" not in text
     assert "SECURITY DEFINER" not in text
-    assert mirror_trigger_sql(Scope((replace(FULL.tables[1], mirrored=()),))) == ()
+    assert build_mirror_trigger_sql(Scope((replace(FULL.tables[1], mirrored=()),))) == ()

@@ -17,7 +17,7 @@ def test_synchronous_commits_are_proven_only_by_a_test_commit_that_waited() -> N
         assert not prove_synchronous_commits(commit).holds
 
 
-def test_server_proof_needs_audit_and_commit_and_has_the_older_time() -> None:
+def test_server_proof_needs_audit_and_test_commit_and_uses_the_older_timestamp() -> None:
     proof = prove_server_ready(AUDITED, RELEASED)
     assert (proof.holds, proof.observed_at) == (True, 5.0)
     assert prove_server_ready({}, RELEASED).observed_at is None

@@ -12,7 +12,7 @@ from flask_hsmx_cluster.replication.checks.stream_health import (
     LAG_ALARM_DELAY_S,
     LOCK_ALARM_DELAY_S,
     MAX_LAG_S,
-    Delivery,
+    StreamDelivery,
     StreamHealth,
     StreamReport,
 )
@@ -20,9 +20,9 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIP
 
 
 def reply(now: float, bulk_at: float | None = None, blocked_by: int | None = None, **changes: Any) -> dict[str, Any]:
-    """Return a reply to ``look`` in which the shared tables were delivered a second ago."""
-    shared = Delivery(SUBSCRIPTION, True, True, now - 1, 0, 0)
-    bulk = Delivery(SUBSCRIPTION_BULK, True, True, bulk_at, now - (bulk_at or 0), 0)
+    """Return a stream report in which the shared tables were delivered a second ago."""
+    shared = StreamDelivery(SUBSCRIPTION, True, True, now - 1, 0, 0)
+    bulk = StreamDelivery(SUBSCRIPTION_BULK, True, True, bulk_at, now - (bulk_at or 0), 0)
     return {
         "outgoing": replace(StreamReport(now, True, (shared, bulk), (), ()), **changes).as_dict(),
         "streams": [{"name": SUBSCRIPTION_BULK, "blocked_by": blocked_by}],
@@ -43,14 +43,14 @@ def test_each_stream_is_proven_as_of_its_last_delivery() -> None:
     assert proofs(health, "active") == {"database_shared": (True, 100), "database_bulk": (False, 101)}
 
 
-def test_nothing_is_proven_before_an_observation_in_the_present_role() -> None:
+def test_stream_proofs_need_a_report_from_the_current_role() -> None:
     health = StreamHealth()
     assert proofs(health, "active") == {"database_shared": (False, None)}
     health.update(reply(100, bulk_at=99), "active", "passive")
     assert proofs(health, "passive") == {"database_standby": (False, None)}
 
 
-def test_a_stream_of_a_changed_publication_proves_nothing() -> None:
+def test_altered_publication_fails_its_stream_proof() -> None:
     health = StreamHealth()
     health.update(reply(100, bulk_at=99, altered=("hsmx_cluster_bulk",)), "active", "passive")
     assert proofs(health, "active")["database_bulk"] == (False, 100)
@@ -61,11 +61,11 @@ def test_a_stream_of_a_changed_publication_proves_nothing() -> None:
     [
         ({}, True),
         ({"altered": ("hsmx_cluster",)}, False),
-        ({"deliveries": (Delivery(SUBSCRIPTION, False, False, None, 0, 0),)}, False),
+        ({"deliveries": (StreamDelivery(SUBSCRIPTION, False, False, None, 0, 0),)}, False),
         ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it."),)}, False),
     ],
 )
-def test_the_passive_gateway_proves_what_it_needs_after_a_failover(changes: dict[str, Any], holds: bool) -> None:
+def test_passive_gateway_proof_covers_its_failover_prerequisites(changes: dict[str, Any], holds: bool) -> None:
     health = StreamHealth()
     health.update(reply(100, writable=False, **changes), "passive", "active")
     assert proofs(health, "passive") == {"database_standby": (holds, 100)}
@@ -81,7 +81,7 @@ def test_lagging_stream_raises_an_alarm_while_the_peer_is_connected(peer_role: s
     assert raised == [[], [], alarms, []]
 
 
-def test_a_lasting_lock_is_an_alarm_that_names_its_session() -> None:
+def test_long_lock_wait_raises_an_alarm_naming_the_blocking_session() -> None:
     health = StreamHealth()
     raised = []
     for step, pid in enumerate((17, 4711, 4711, None)):

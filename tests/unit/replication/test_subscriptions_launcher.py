@@ -12,13 +12,13 @@ from flask_hsmx_cluster.replication.failover.subscriptions import (
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
     LauncherWatchdog,
-    Stream,
+    SubscriptionState,
 )
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
 
 
 class Server:
-    """Counts how often its launcher was ended."""
+    """A fake server that counts how often its launcher was terminated."""
 
     def __init__(self) -> None:
         self.ended_at: list[float] = []
@@ -31,8 +31,8 @@ class Server:
         assert b"logical replication launcher" in query
         self.ended_at.append(self.now)
 
-    def run(self, seconds: float, *looks: Sequence[Stream]) -> None:
-        """Show it streams once a second, the last ones until the time is over."""
+    def run(self, seconds: float, *looks: Sequence[SubscriptionState]) -> None:
+        """Feed the watchdog stream states once a second, repeating the last ones until the time is over."""
         for number in range(round(seconds)):
             self.now += 1.0
             self._launcher.observe(cast(Connection, self), looks[min(number, len(looks) - 1)], self.now)
@@ -43,8 +43,10 @@ class Server:
         return nullcontext()
 
 
-def stream(pid: int | None = None, enabled: bool = True, errors: int = 0, name: str = "hsmx_cluster") -> Stream:
-    return Stream(name, enabled, pid, "0/0", "0/0", errors)
+def stream(
+    pid: int | None = None, enabled: bool = True, errors: int = 0, name: str = "hsmx_cluster"
+) -> SubscriptionState:
+    return SubscriptionState(name, enabled, pid, "0/0", "0/0", errors)
 
 
 def test_launcher_is_restarted_if_it_starts_no_worker() -> None:

@@ -37,7 +37,7 @@ def test_equal_tables_do_not_differ() -> None:
     assert finding_keys(layout(ID, CODE), layout(CODE, ID)) == []
 
 
-def test_a_missing_table_names_the_gateway_that_is_migrated_first() -> None:
+def test_missing_table_finding_names_the_gateway_to_migrate_first() -> None:
     finding = only(compare_layouts({TABLE: layout(ID)}, {}, "gw-a", "gw-b"))
     assert finding.key == "schema_table_missing"
     assert finding.blocking

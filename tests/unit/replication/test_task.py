@@ -82,7 +82,7 @@ def test_request_restarts_a_scheduled_comparison_without_pauses(monkeypatch):
         ),
     ],
 )
-def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
+def test_follow_task_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
     follows = MagicMock()
     task = follow.FollowTask(MagicMock, MagicMock(), MagicMock(), follows)

@@ -10,14 +10,14 @@ from sqlalchemy import Column, Integer, MetaData, String, Table
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.rules import Shared
-from flask_hsmx_cluster.replication.scope.declare import read
+from flask_hsmx_cluster.replication.scope.declare import read_scope
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
 
 def scope_of(declared: Shared) -> Scope:
     metadata = MetaData()
     Table("guest", metadata, Column("id", Integer, primary_key=True), Column("room", String), Column("pin", String))
-    return read(metadata, {"guest": declared}).scope
+    return read_scope(metadata, {"guest": declared}).scope
 
 
 @pytest.mark.parametrize("column", ["password", "PasswordHash", "wifi_psk", "userPIN", "api_key", "reset_code", "pw"])
@@ -30,13 +30,13 @@ def test_ordinary_column_is_not_secret(column: str) -> None:
     assert not label.is_secret(column)
 
 
-def test_a_secret_in_the_key_is_left_out() -> None:
+def test_label_omits_secret_key_columns() -> None:
     key: dict[str, str | None] = {"user": "ann", "password": "x"}
     assert label.choose_label((), None, key, []) == "ann"
     assert label.format_change_name({"table_name": "account", "key": key}) == "account ann"
 
 
-def test_the_newest_values_are_used_and_shortened() -> None:
+def test_label_uses_the_newest_values_and_is_shortened() -> None:
     chosen = label.choose_label(("room",), None, {"id": "1"}, [{"room": "old"}, None, {"room": "x" * 500}])
     assert chosen == "x" * (label.MAX_LABEL_LENGTH - 1) + "…"
 

@@ -37,5 +37,5 @@ def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
         "RAISE NOTICE $q$it's$q$; UPDATE room SET name = 'x'; RETURN NEW;",
     ],
 )
-def test_a_trigger_that_may_act_is_not_taken_for_a_check(body: str) -> None:
+def test_trigger_with_possible_side_effects_is_not_check_only(body: str) -> None:
     assert not is_check_only(f"BEGIN {body} END")

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, Wor
 from flask_hsmx_cluster.errors import ClusterError, DataConflict, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.quarantine import api, bulk, reapply_requests
 from flask_hsmx_cluster.replication.quarantine.agent import register
-from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob, bulk_event
+from flask_hsmx_cluster.replication.quarantine.bulk import BulkJob, build_bulk_event
 from flask_hsmx_cluster.replication.quarantine.comparison import ComparisonManager
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from tests.support.waiting import within
@@ -76,7 +76,7 @@ class FakeReplicator:
         #: Changes that this gateway has applied, and that nobody has marked.
         self.applied: list[int] = []
         self.conflict: DataConflict | None = None
-        #: Marking waits while a test holds it.
+        #: Marking blocks while a test holds this.
         self.marking = threading.Lock()
 
     def send(self, request: WorkerRequest[Any]) -> Any:
@@ -166,7 +166,7 @@ class Gateway:
             role=lambda: "active" if node_id == A else "passive",
         )
         self.parts: dict[type, Any] = {}
-        #: By wire name: replies to the peer in place of the real ones, and the requests that this version lacks.
+        #: By wire name: fake replies to the peer, and the requests that the simulated version lacks.
         self.peer_replies: dict[str, Callable[[dict[str, Any]], Any]] = {}
         self.unknown_verbs: set[str] = set()
         self._control = Dispatcher(ControlRequest)
@@ -336,7 +336,7 @@ def test_older_active_gateway_reapplies_row_by_row(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize(("action", "only"), [("discard", {"row": 1}), ("delete", {})])
-def test_a_former_version_is_not_sent_a_selection_that_it_would_widen(pair: Pair, action: str, only: Any) -> None:
+def test_older_peer_is_not_sent_filters_that_it_would_ignore(pair: Pair, action: str, only: Any) -> None:
     pair[B].unknown_verbs = {"data_bulk"}
     with pytest.raises(RequestRefused, match="does not understand"):
         pair[A].send(api.StartBulkAction(action=action, node=B, upto=5, **only))
@@ -388,7 +388,7 @@ def test_bulk_event_names_the_selection_and_the_conflicts() -> None:
         "stopped": True,
         "reasons": reasons,
     }
-    assert bulk_event(state)[2:] == (
+    assert build_bulk_event(state)[2:] == (
         "Quarantined changes applied again: 5; table public.voucher; resync 01234567; still in quarantine because of "
         "conflicts: 2; the action was stopped",
         ("Conflicts: 2, for example change 7",),
@@ -575,7 +575,7 @@ def test_malformed_peer_reply_is_refused(pair: Pair, whole: bool) -> None:
 
 
 @pytest.mark.parametrize("result", [[], None, "x", 5])
-def test_result_that_is_no_object_is_refused(result: object) -> None:
+def test_non_object_peer_result_is_refused(result: object) -> None:
     with pytest.raises(ValueError, match="no answer"):
         result_from_dict({"ok": True, "result": result})
 
