@@ -18,7 +18,7 @@ _NO_AUDIT = AuditObservation(problem="", observed_at=None)
 
 
 class ServerProofs(Manager):
-    """Readiness proofs: the active gateway's commits are synchronous, and the passive gateway's server can take over."""
+    """Readiness proofs: the active gateway's commits are synchronous, and the passive one's server can take over."""
 
     def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
         self._synchronous = synchronous

@@ -16,7 +16,7 @@ from ..errors import ClusterError, cause_of
 
 log = logging.getLogger(__name__)
 #: No remaining time is estimated before a task has run this long, s.
-ESTIMATE_AFTER_S = 1.0
+ESTIMATE_DELAY_S = 1.0
 State = TypeVar("State", bound=Mapping[str, object])
 #: Some fields of a task's state, which replace the present ones.
 Fields = Mapping[str, object]
@@ -76,7 +76,7 @@ class BackgroundTask(Generic[State]):
 
     def _estimate_remaining_s(self, done: int, total: int) -> float | None:
         took_s = time.monotonic() - self._began
-        return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_AFTER_S else None
+        return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_DELAY_S else None
 
 
 def _replace_fields(state: State, fields: Fields) -> State:

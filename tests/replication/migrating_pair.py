@@ -102,7 +102,7 @@ class Gateway:
             self.server.dsn, self.name * 32, replace(peer, name=self.other.name), self.scope, self.name
         )
         self.replicator = Replicator()
-        self.replicator._admit = lambda *_: None  # these test servers have no TLS, and already admit the follower
+        self.replicator._admit_peer = lambda *_: None  # these test servers have no TLS, and already admit the follower
         self.replicator.configure(self.setup, keep_lease=False)
         dsn = make_conninfo(self.other.server.dsn, user=FOLLOWER, password=PASSWORD)
         self.replicator._peer_dsn = self.replicator._peer_here = dsn

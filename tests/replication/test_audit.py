@@ -233,7 +233,7 @@ def test_unwritable_settings_and_missing_tls_key_are_reported(gateway: Gateway) 
 
 
 def test_failing_login_needed_after_failover_is_reported(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit, "LOGIN_ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(audit, "LOGIN_ALARM_DELAY_S", 0.0)
     monkeypatch.setattr(audit, "_PEER_STREAMS", "SELECT %s::text IS NOT NULL")
     server_audit = gateway.replicator.audit
     gateway.execute("ALTER ROLE hsmx_cluster_peer NOREPLICATION")

@@ -127,18 +127,18 @@ def test_log_parser_returns_only_replication_worker_errors() -> None:
         "2026-01-01 [7] DETAIL:  Key (id)=(1) already exists.\n"
         '2026-01-01 [7] CONTEXT:  processing remote data for replication origin "pg_16400" during "INSERT"\n'
     )
-    assert checks.last_apply_error(other) == ""
-    assert checks.last_apply_error(worker + other) == 'duplicate key value violates unique constraint "x"'
+    assert checks.find_last_apply_error(other) == ""
+    assert checks.find_last_apply_error(worker + other) == 'duplicate key value violates unique constraint "x"'
 
 
 def test_log_parser_finds_the_error_despite_multiline_row_data() -> None:
     """A multi-line value in DETAIL must not make the log pattern backtrack endlessly."""
     row = "\tHINT: HINT: DETAIL: CONTEXT:\n" * 500
     log = f'[6] ERROR:  null value in column \x1b[2J"x"\n[6] DETAIL:  Failing row contains (1, HINT: HINT:\n{row}'
-    assert checks.last_apply_error(f"{log}[7] LOG:  checkpoint starting\n") == ""
-    assert checks.last_apply_error(f"{log}x\n" + "HINT: HINT:\n" * 500) == ""
+    assert checks.find_last_apply_error(f"{log}[7] LOG:  checkpoint starting\n") == ""
+    assert checks.find_last_apply_error(f"{log}x\n" + "HINT: HINT:\n" * 500) == ""
     worker = '[6] CONTEXT:  processing remote data for replication origin "pg_16400" during "INSERT"\n'
-    assert checks.last_apply_error(log + worker) == 'null value in column [2J"x"'
+    assert checks.find_last_apply_error(log + worker) == 'null value in column [2J"x"'
 
 
 # -- new tables ------------------------------------------------------------------------------------------------------
@@ -283,10 +283,10 @@ def test_new_partition_is_unfenced_until_the_fence_is_armed(parts: Gateway) -> N
 def test_disabled_write_fence_is_armed_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # lets a superuser bypass the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
-    assert checks.unprotected_tables(parts.connection, PARTS) == ["public.part_1"]
+    assert checks.list_unfenced_tables(parts.connection, PARTS) == ["public.part_1"]
 
 
-def test_lost_replica_identity_is_replaced_and_unknown_trigger_is_reported(parts: Gateway) -> None:
+def test_lost_primary_key_requests_renewal_and_unknown_trigger_is_reported(parts: Gateway) -> None:
     parts.execute("CREATE FUNCTION noop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'")
     parts.execute("CREATE TRIGGER sneaky BEFORE INSERT ON part_1 FOR EACH ROW EXECUTE FUNCTION noop()")
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
@@ -427,5 +427,5 @@ def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pai
             published.table
             for published in read_published_tables(connection, subscriptions.PUBLICATIONS_OF["hsmx_cluster_bulk"])
         } == {"bill"}
-        assert checks.unprotected_tables(connection, declared) == []
+        assert checks.list_unfenced_tables(connection, declared) == []
         replicator.close()

@@ -136,7 +136,7 @@ OBSTACLES = [
 
 @pytest.fixture(autouse=True)
 def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit_control, "ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(commit_control, "ALARM_DELAY_S", 0.0)
     monkeypatch.setattr(commit_control, "RESTORE_INTERVAL_S", 0.1)
 
 

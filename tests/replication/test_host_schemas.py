@@ -97,7 +97,7 @@ def test_new_partition_is_fenced_and_replicated_immediately(host: Host, key: str
     gateways.migrate(f"ALTER TABLE t DETACH PARTITION p2; TRUNCATE p2; {attach}")
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM p2")
-    assert not checks.unprotected_tables(gateways.b.connection, gateways.scope)
+    assert not checks.list_unfenced_tables(gateways.b.connection, gateways.scope)
     assert not subscriptions.list_pending_statements(gateways.b.connection, gateways.scope)
 
 

@@ -155,12 +155,12 @@ def test_unreplicable_shared_tables_are_reported(ready: PreparedServer) -> None:
         ]
         findings = check(connection, [*(("t", name) for name in names), ("t", "absent")])
         connection.execute("DROP SCHEMA t CASCADE")
-    found = sorted(
+    reported = sorted(
         (finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4])
         for finding in findings
         if finding.key != "table_missing"
     )
-    assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
+    assert reported == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
         "The shared table t.absent does not exist."

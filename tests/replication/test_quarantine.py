@@ -204,15 +204,15 @@ def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, mon
     assert len(page["rows"]) == 1
     assert page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
-    seen = 1
+    listed_count = 1
     after = page["after"]
     while after is not None:
         page = quarantine_view.read_page(
             two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
-        seen = seen + len(page["rows"])
+        listed_count = seen + len(page["rows"])
         after = page["after"]
-    assert seen == 60
+    assert listed_count == 60
     assert quarantine_view.read_page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
 

@@ -329,7 +329,7 @@ def test_rejoin_handles_computed_unique_values_moving_between_rows(pair: Pair) -
     gateways.close()
 
 
-def test_open_transaction_delays_only_the_rejoin_steps_that_need_a_snapshot(gateways: TwoGateways) -> None:
+def test_rejoin_resumes_the_stream_despite_an_open_transaction_on_the_peer(gateways: TwoGateways) -> None:
     fork = diverge(gateways, written="INSERT INTO log SELECT n, 'x' FROM generate_series(1000, 9000) n")
     with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")

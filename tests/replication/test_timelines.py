@@ -136,7 +136,7 @@ def test_database_that_went_back_in_time_forces_a_comparison(
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
 
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(rejoin.Replacement, "apply", power_fails)
+        patch.setattr(rejoin.RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, fork)
     gateways.a.execute("SELECT pg_switch_wal()")  # from now on the WAL position alone does not reveal the rollback
     gateways.a.execute("INSERT INTO log VALUES (2, 'new')")
@@ -265,7 +265,7 @@ def test_comparison_interrupted_by_a_failover_is_repeated(
         revert_passive(gateways)
         timelines.record_start_lsn(gateways.b.connection)
     with monkeypatch.context() as patch, pytest.raises(DatabaseFailure, match="the power fails"):
-        patch.setattr(rejoin.Replacement, "apply", power_fails)
+        patch.setattr(rejoin.RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
     fork = gateways.promote(gateways.b, gateways.a)
     assert set(gateways.rejoin(gateways.a, gateways.b, fork).ways.values()) == {"compare"}

@@ -113,7 +113,7 @@ def test_unprepare_leaves_nothing_behind(
         commands.unprepare(server.dsn, None, path, force=False)
     assert path.exists()
 
-    for step in ("remove_access", "_restore_settings", "remove_file"):  # the power fails after each step
+    for step in ("remove_hba_block", "_restore_settings", "remove_file"):  # the power fails after each step
         with monkeypatch.context() as patched:
             patched.setattr(prepare, step, _fail_after(getattr(prepare, step)))
             with pytest.raises(PowerLoss):

@@ -64,7 +64,7 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) 
 
 
 def test_incarnation_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
-    """Confirmed writes follow the incarnation record, so it reveals a restore to an earlier state (``back_in_time``)."""
+    """Confirmed writes follow the incarnation record, so it reveals a restore to older data (``back_in_time``)."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
     replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))

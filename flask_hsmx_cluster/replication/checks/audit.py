@@ -34,7 +34,7 @@ RETRY_INTERVAL_S: Final = 3.0
 #: Interval of the test logins, s.
 LOGIN_INTERVAL_S: Final = 25.0
 #: Delay of the alarm that a login fails, s. The peer's audit may repair the login meanwhile.
-LOGIN_ALARM_AFTER_S: Final = 20.0
+LOGIN_ALARM_DELAY_S: Final = 20.0
 _FAILED: Final = Sentence("PostgreSQL's settings cannot be checked")
 # Cheap change indicators. The full comparison only runs when one of them has changed.
 _TRIGGERS_VERSION: Final = """SELECT md5(concat(
@@ -227,7 +227,7 @@ class ServerAudit:
             self._login_findings = []
         elif self._login_failing_since is None:
             self._login_failing_since = now
-        elif now - self._login_failing_since >= LOGIN_ALARM_AFTER_S:
+        elif now - self._login_failing_since >= LOGIN_ALARM_DELAY_S:
             self._login_findings = [problem]
 
     def _try_logins(self) -> Finding | None:

@@ -133,7 +133,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
 
     def _report(self, progress: VerifyProgress) -> None:
         now = time.monotonic()
-        left_s = self._left_s(progress.all_rows, progress.all_expected)
+        left_s = self._estimate_remaining_s(progress.all_rows, progress.all_expected)
         self._update(progress={**vars(progress), "took_s": round(now - self._began, 1), "left_s": left_s})
         rest_s = REST_FACTOR * (now - self._working_since) if self._state["mode"] == "scheduled" else 0
         if self._superseded.wait(rest_s):

@@ -36,7 +36,7 @@ POLL_INTERVAL_S: Final = 0.01
 #: Interval of the test commits that check whether waiting commits must still be cancelled, s.
 CANCEL_INTERVAL_S: Final = 1.0
 #: Delay of the alarm that commits do not behave as requested, s.
-ALARM_AFTER_S: Final = 5.0
+ALARM_DELAY_S: Final = 5.0
 _FAILED: Final = Sentence("The commit mode cannot be set")
 _CANCEL: Final = b"""SELECT backend_xid::text, CASE WHEN backend_xid::text = ANY(%s) THEN pg_cancel_backend(pid) END
 FROM pg_stat_activity WHERE wait_event = 'SyncRep'"""
@@ -128,7 +128,7 @@ class CommitControl:
         """Yield a finding if commits have not behaved as requested for some time."""
         request = self._request
         since = request.unmet_since if request else None
-        if request is None or since is None or boot_time_s() - since < ALARM_AFTER_S:
+        if request is None or since is None or boot_time_s() - since < ALARM_DELAY_S:
             return
         yield Finding(
             "database_commit_mode",

@@ -266,7 +266,7 @@ class Sequences:
             return Sequences(connection, self._scope)._advance_with_fallback(connection)
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
-        """Yield the statements that install the position trigger only on tables whose rows do not reveal the position."""
+        """Yield the statements that put the position trigger only on tables whose rows do not reveal the position."""
         hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
         mentioned = {
             (oid, sequence.oid)

@@ -1,8 +1,8 @@
 """The write fence: only the gateway with the write lease can change shared data, whatever the client.
 
-The lease is a row (:mod:`..storage.schema`) that the agent renews together with the addresses; it always ends before theirs. The
-guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no trigger of
-its parent). Apply workers write in the replica role, which fires no such trigger.
+The lease is a row (:mod:`..storage.schema`) that the agent renews together with the addresses; it always ends before
+theirs. The guard is a trigger on every shared table and on each of its partitions (an INSERT into a partition passes no
+trigger of its parent). Apply workers write in the replica role, which fires no such trigger.
 
 The guard also throttles writers while the peer lags (:mod:`.commit_mode`), and admits seeding that changes nothing
 (:mod:`..storage.seeding`).
@@ -197,8 +197,8 @@ def disarm(connection: Connection) -> None:
 
 
 def _read_existing_triggers(connection: Connection) -> Iterator[_Trigger]:
-    found = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
-    for schema, name, trigger, function, kind, columns, rows in found:
+    triggers = connection.execute(_FOUND, (TRIGGER, SEQUENCE_TRIGGER)).fetchall()
+    for schema, name, trigger, function, kind, columns, rows in triggers:
         yield _Trigger(schema, name, trigger, function, kind, tuple(sorted(columns)), rows)
 
 

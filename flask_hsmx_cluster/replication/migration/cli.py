@@ -139,7 +139,7 @@ class Migration:
         )
 
     def _build_ticket_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """Return an environment with the migration ticket in two libpq parameters, because an app may override either."""
+        """Return an environment with the ticket in two libpq parameters, because an app may override either."""
         options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
         return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
 

@@ -135,7 +135,7 @@ def infer_search_path(connection: Connection, oid: int) -> list[str]:
 
 
 def build_pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
-    """Yield the statements that pin the search path of these tables' functions, so that an apply worker can run them."""
+    """Yield the statements that pin the search path of these tables' functions, so that apply workers can run them."""
     given = {
         "tables": [table.oid for table in tables],
         "local": [name for table in tables for name in table.local],

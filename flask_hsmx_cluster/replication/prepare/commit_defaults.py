@@ -34,7 +34,7 @@ def has_default_commit_mode(connection: Connection) -> bool:
 
 
 def set_overrides(connection: Connection) -> None:
-    """Set ``synchronous_commit`` for the host's database and for the administrator, unless they have their own value."""
+    """Set ``synchronous_commit`` for the host's database and the administrator, unless they have their own value."""
     for kind, name, wanted, present in connection.execute(_OVERRIDES).fetchall():
         if present is None:
             change = sql.SQL("ALTER {} {} SET synchronous_commit = {}")

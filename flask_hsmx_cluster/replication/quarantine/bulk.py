@@ -27,7 +27,7 @@ from .worker_api import ReapplyResults, Worker
 MARK_BATCH_ROWS: Final = 2000
 REAPPLY_BATCH_ROWS: Final = 1000
 #: Pause between batches, so that other requests reach the database, s.
-PAUSE_S: Final = 0.02
+BATCH_DELAY_S: Final = 0.02
 #: Attempts per batch, and the delay between them, s.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
@@ -168,7 +168,7 @@ class BulkJob(BackgroundTask[BulkState]):
     def _await_reapplied(self, ids: list[int]) -> ReapplyResults:
         """Wait for the active gateway's result, even if the job is stopped, because applied changes must be marked."""
         while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
-            time.sleep(PAUSE_S)
+            time.sleep(BATCH_DELAY_S)
         if not reply["made"] and not reply["unfit"]:
             raise build_no_result_error()
         return reply
@@ -176,7 +176,7 @@ class BulkJob(BackgroundTask[BulkState]):
     def _read_batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
         """Yield the sizes of transactions by their ids, in the order of their commits, until the job is stopped."""
         position = None
-        while not self._stopping.wait(PAUSE_S):
+        while not self._stopping.wait(BATCH_DELAY_S):
             page = self._send(
                 worker_api.ListTransactions(position=position, limit=limit, **_build_worker_selection(only))
             )
@@ -200,7 +200,9 @@ class BulkJob(BackgroundTask[BulkState]):
 
     def _report_progress(self, newly_done: int, unfit: int = 0, **fields: Any) -> None:
         done = self._state["done"] + newly_done
-        self._update(**fields, done=done, unfit=unfit, left_s=self._left_s(done + unfit, self._state["total"]))
+        self._update(
+            **fields, done=done, unfit=unfit, left_s=self._estimate_remaining_s(done + unfit, self._state["total"])
+        )
 
 
 def _build_worker_selection(only: Filter) -> _WorkerSelection:

@@ -37,7 +37,7 @@ COLUMNS = (
     "batch",
 )
 #: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
-PAUSE_S = 0.02
+PAGE_DELAY_S = 0.02
 #: Attempts per page, and the delay between them, s.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
@@ -95,7 +95,7 @@ def _fetch_value(send: Send, node: str, change_id: int, field: ValueField, colum
 
 def _send_with_retries(send: Send, request: ControlRequest[Reply]) -> Reply:
     """Retry a failed request, because a partly written file cannot be taken back."""
-    time.sleep(PAUSE_S)
+    time.sleep(PAGE_DELAY_S)
     for attempts_left in reversed(range(MAX_ATTEMPTS)):
         try:
             return send(request)

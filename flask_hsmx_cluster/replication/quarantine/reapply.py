@@ -60,7 +60,7 @@ class Reapplier:
     def apply(self, ids: Sequence[int], *, overwrite: bool = False, seen: str = "") -> Outcomes:
         """Apply the transactions of these changes, in the order of their commits. Repeating this is harmless.
 
-        :param overwrite: with ``seen``, what the operator allows for a single transaction; see :class:`.OverwriteConsent`.
+        :param overwrite: with ``seen``, what may be overwritten in one transaction; see :class:`.OverwriteConsent`.
         :raises DatabaseFailure: another attempt may succeed, for example when this gateway may write again.
         """
         outcomes: Outcomes = {

@@ -18,7 +18,7 @@ from .router import GatewayRouter
 from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
 
 #: How long one request waits for the replicator to apply transactions, s.
-WORKER_WAIT_S: Final = 1.0
+WORKER_TIMEOUT_S: Final = 1.0
 #: A single transaction that takes longer is left to a bulk job, s.
 REAPPLY_TIMEOUT_S = 12.0
 #: Rows that an active gateway on a version before 0.3 is asked to apply at once.
@@ -124,7 +124,7 @@ class ReapplyHandlers:
                 there=bool(request.sender),
                 overwrite=request.overwrite,
                 seen=request.seen,
-                wait_s=None if isinstance(request, peer_api.LegacyReapplyChange) else WORKER_WAIT_S,
+                wait_s=None if isinstance(request, peer_api.LegacyReapplyChange) else WORKER_TIMEOUT_S,
             )
         )
 
@@ -132,7 +132,7 @@ class ReapplyHandlers:
     @handles(peer_api.LegacyReapplyChanges)
     def reapply_changes(self, request: peer_api.ActiveReapplyChanges | peer_api.LegacyReapplyChanges) -> ReapplyResults:
         self._require_active()
-        wait_s = None if isinstance(request, peer_api.LegacyReapplyChanges) else WORKER_WAIT_S
+        wait_s = None if isinstance(request, peer_api.LegacyReapplyChanges) else WORKER_TIMEOUT_S
         return self._worker.send(
             worker_api.WorkerReapplyChanges(ids=request.ids, there=bool(request.sender), wait_s=wait_s)
         )

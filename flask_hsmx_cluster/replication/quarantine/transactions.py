@@ -50,7 +50,7 @@ FROM (
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
 
 
-def build_members_query(condition: str) -> str:
+def build_member_sql(condition: str) -> str:
     """Return a FROM clause: ``chosen`` is a transaction with changes that meet a condition, ``member`` each change.
 
     ``chosen.ids`` are those that meet it. ``OFFSET 0`` keeps the planner to one index lookup for each transaction.
@@ -110,7 +110,7 @@ def count_changes(own: Connection, only: Filter) -> int:
         return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
     state, values = build_condition(replace(Filter(), state=only.state, decided=only.decided))
     return int(
-        fetch_one(own, f"SELECT count(*) FROM {build_members_query(condition)} WHERE {state}", *parameters, *values)
+        fetch_one(own, f"SELECT count(*) FROM {build_member_sql(condition)} WHERE {state}", *parameters, *values)
     )
 
 
@@ -118,7 +118,7 @@ def mark_transactions(own: Connection, ids: Sequence[int], before: State, after:
     """Change the state of the transactions of those changes that are in state ``before``; return how many changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
-        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_members_query("id = ANY(%(ids)s) AND state || '' = %(before)s")}
+        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_member_sql("id = ANY(%(ids)s) AND state || '' = %(before)s")}
                              WHERE member.state = %(before)s))"""
     with translate_errors(Sentence("The quarantine cannot be written")):
         return own.execute(query.encode(), {"ids": list(ids), "before": before, "after": after}).rowcount
@@ -130,7 +130,7 @@ def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
     :param state: only those in this state; "": in either.
     """
     condition, values = build_condition(Filter(state=state, decided=True))
-    query = f"SELECT member.id FROM {build_members_query('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
+    query = f"SELECT member.id FROM {build_member_sql('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
     with translate_errors(Sentence("The quarantine cannot be written")):
         return _delete(own, query, list(ids), *values)
 

@@ -496,7 +496,7 @@ class RowReplacement:
         return count
 
     def _copy_rows(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
-        """Copy the peer's rows into a temporary table, or if not ``known`` into the table itself; return their number."""
+        """Copy the peer's rows into a temporary table, or if not ``known`` into the table itself; return the count."""
         columns = table.shared.columns
         with self._peer.cursor() as peer_cursor, peer_cursor.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
             if known:

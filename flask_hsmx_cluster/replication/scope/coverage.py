@@ -14,7 +14,7 @@ from ...core.values import write
 from ...errors import ClusterError, Finding
 from ..api import CoverageJson
 from ..rules import KEPT, NOT_DECLARED
-from .declare import DeclaredScope, draws_from_sequence, format_column_type, get_qualified_name
+from .declare import DeclaredScope, draws_from_sequence, format_column_type, get_name
 from .patterns import expand
 from .scope import Kind, Scope, TableScope
 
@@ -89,7 +89,7 @@ def build_coverage(
 
     :param call: sends a request to the agent, which knows the tables without models.
     """
-    models = {get_qualified_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
+    models = {get_name(table): table for table in metadata.tables.values()} if metadata is not None else {}
     scope = declared.scope
     tables = {table.name: table for table in (*scope.tables, *scope.patterns)}
     if call is not None and replicable and (scope.patterns or scope.formerly_shared):

@@ -93,7 +93,7 @@ def get_schema(table: Table) -> str:
     return table.schema or "public"
 
 
-def get_qualified_name(table: Table) -> str:
+def get_name(table: Table) -> str:
     """Return ``schema.table``."""
     return f"{get_schema(table)}.{table.name}"
 
@@ -169,7 +169,7 @@ class _Registry:
         }
         if len(self._by_name) < len(declarations):
             raise ConfigError("The scope names a table twice, with and without its schema.", "Declare it once.")
-        modelled = set(map(get_qualified_name, models))
+        modelled = set(map(get_name, models))
         self._by_pattern = {
             _build_scope_without_model(name, declaration): self._by_name.pop(name)
             for name, declaration in list(self._by_name.items())
@@ -182,14 +182,14 @@ class _Registry:
 
         :param replicated: it is in the shared database. No pattern shares a table of another one.
         """
-        by_name = self._by_name.pop(get_qualified_name(table), None)
+        by_name = self._by_name.pop(get_name(table), None)
         if INFO_KEY in table.info and by_name is not None:
             raise ConfigError(
-                f"Table {get_qualified_name(table)} is declared by its info and by the scope of the extension.",
+                f"Table {get_name(table)} is declared by its info and by the scope of the extension.",
                 "Declare it in one place.",
             )
         if INFO_KEY in table.info:
-            return _parse_declaration(get_qualified_name(table), table.info[INFO_KEY])
+            return _parse_declaration(get_name(table), table.info[INFO_KEY])
         if by_name is not None:
             return by_name
         pattern = find_best_match(self.patterns, get_schema(table), table.name)
@@ -270,7 +270,7 @@ def _check_local_sounding_name(table: Table, rules: tuple[Rule, ...]) -> Finding
     text = Sentence(
         "Table %(table)s is shared, but its name suggests that it belongs to one gateway. Joining replaces the "
         "second gateway's rows.",
-        table=get_qualified_name(table),
+        table=get_name(table),
     )
     return _build_undeclared_finding(table, text, Sentence("Declare it local or shared."))
 
@@ -279,7 +279,7 @@ def _build_forced_shared_finding(table: Table) -> Finding:
     text = Sentence(
         "By its name, table %(table)s belongs to one gateway. It is shared because shared rows refer to it, or "
         "because some of its columns are declared. Joining replaces the second gateway's rows.",
-        table=get_qualified_name(table),
+        table=get_name(table),
     )
     return _build_undeclared_finding(
         table, text, Sentence("Declare it shared, or declare it and the references to it local.")
@@ -289,7 +289,7 @@ def _build_forced_shared_finding(table: Table) -> Finding:
 def _build_unfilterable_finding(table: Table, declaration: Shared) -> Finding:
     text = Sentence(
         "Table %(table)s is local, because its key does not allow sharing only the rows with %(rows)s.",
-        table=get_qualified_name(table),
+        table=get_name(table),
         rows=declaration.rows,
     )
     return _build_undeclared_finding(
@@ -298,7 +298,7 @@ def _build_unfilterable_finding(table: Table, declaration: Shared) -> Finding:
 
 
 def _build_undeclared_finding(table: Table, text: str, remedy: str) -> Finding:
-    return Finding("table_undeclared", text, remedy, get_qualified_name(table), blocking=False)
+    return Finding("table_undeclared", text, remedy, get_name(table), blocking=False)
 
 
 def _columns_by_name(table: Table) -> dict[str, Column[Any]]:
@@ -311,7 +311,7 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
     for column in table.columns:
         if INFO_KEY in column.info and column.info[INFO_KEY] not in ("local", "shared"):
             raise ConfigError(
-                f"Column {get_qualified_name(table)}.{column.name}: {column.info[INFO_KEY]!r:.80} is not a valid declaration.",
+                f"Column {get_name(table)}.{column.name}: {column.info[INFO_KEY]!r:.80} is not a valid declaration.",
                 "Declare 'local' or 'shared'.",
             )
         if column.info.get(INFO_KEY) == "local":
@@ -326,7 +326,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
         for column in table.columns:
             if column.info.get(INFO_KEY, "local") != "local":
                 raise ConfigError(
-                    f"Column {get_qualified_name(table)}.{column.name} is not declared local, but its table is.",
+                    f"Column {get_name(table)}.{column.name} is not declared local, but its table is.",
                     "Declare the table as Shared(local=(...)).",
                 )
         return TableScope(schema, table.name, "local", key=key, why=why)
@@ -337,7 +337,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
         for name in names:
             if name not in _columns_by_name(table):
                 raise ConfigError(
-                    f"Table {get_qualified_name(table)}, {field}: there is no column {name!r:.80}.",
+                    f"Table {get_name(table)}, {field}: there is no column {name!r:.80}.",
                     "Use the column's name in the database.",
                 )
     for name in declaration.key or key:
@@ -380,11 +380,11 @@ def _check_other_databases(
                     Sentence(
                         "Table %(table)s is in the database of the bind %(bind)s. Only one database is "
                         "replicated, so its rows would be missing after a failover.",
-                        table=get_qualified_name(table),
+                        table=get_name(table),
                         bind=f"{bind!r:.80}",
                     ),
                     Sentence("Move it into the shared database, or declare it local."),
-                    get_qualified_name(table),
+                    get_name(table),
                     choice.why != NOT_DECLARED,
                 )
 
@@ -415,7 +415,7 @@ def _build_scope_without_model(name: str, declaration: Shared | Local) -> TableS
 
 
 def _refuse_field(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
-    return ConfigError(f"Table {get_qualified_name(table)}, {field}: {problem}", remedy)
+    return ConfigError(f"Table {get_name(table)}, {field}: {problem}", remedy)
 
 
 def _list_unique_column_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str]]:
@@ -458,7 +458,7 @@ def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
             Sentence(
                 "Table %(table)s has no primary key. The passive gateway may read the whole table for "
                 "each row that is updated or deleted.",
-                table=get_qualified_name(table),
+                table=get_name(table),
             ),
             Sentence("Add a primary key if the table can grow large."),
             table_scope.name,
@@ -565,7 +565,7 @@ def _check_unique_keys(table: Table, table_scope: TableScope) -> Iterator[Findin
             Sentence(
                 "Table %(table)s: (%(names)s) is unique across shared and local rows. Replication stops "
                 "if a shared row collides with a local row on the other gateway.",
-                table=get_qualified_name(table),
+                table=get_name(table),
                 names=", ".join(sorted(names)),
             ),
             Sentence("Add %(filtered)s to that constraint.", filtered=", ".join(sorted(filtered - names))),
@@ -592,7 +592,7 @@ def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> It
                     Sentence(
                         "Table %(table)s, %(names)s: local rows refer to the shared table %(name)s. If "
                         "the other gateway deletes such a row, the reference is left dangling.",
-                        table=get_qualified_name(table),
+                        table=get_name(table),
                         names=names,
                         name=other.name,
                     ),
@@ -625,7 +625,7 @@ def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> It
                     "Table %(table)s, %(names)s: only some rows of the referenced table %(name)s are "
                     "shared (%(rows)s). A reference to a local row is left dangling on the other "
                     "gateway.",
-                    table=get_qualified_name(table),
+                    table=get_name(table),
                     names=names,
                     name=other.name,
                     rows=other.rows,
@@ -640,7 +640,7 @@ def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> It
                 Sentence(
                     "Table %(table)s, %(names)s: the referenced table %(name)s is a bulk table and may "
                     "lag behind. The referenced row may be missing after a failover.",
-                    table=get_qualified_name(table),
+                    table=get_name(table),
                     names=names,
                     name=other.name,
                 ),

@@ -1,7 +1,7 @@
 """The layout of shared tables, and whether the passive gateway can store the active gateway's rows.
 
-Pure: :mod:`..prepare.table_checks` reads layouts from a database. The active gateway's rows go to the passive one. So the
-passive gateway may have more than the active one, never less: it is migrated first.
+Pure: :mod:`..prepare.table_checks` reads layouts from a database. The active gateway's rows go to the passive one. So
+the passive gateway may have more than the active one, never less: it is migrated first.
 """
 
 from __future__ import annotations

@@ -151,7 +151,8 @@ _WALL_US = """pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
 # A commit therefore reuses another commit's reading if more than 250 ms of the lease were left and the reading is at
 # most 10 ms old by the wall clock (the resolution of boot time). This only fails if, after 240 ms or more without a
 # commit or restart, the wall clock is set back by exactly the elapsed time, to within 10 ms. Any change of the lease
-# clears the reading (:mod:`..failover.write_fence`). A concurrent reading lasts at most 10 ms, and never outlives a revocation.
+# clears the reading (:mod:`..failover.write_fence`). A concurrent reading lasts at most 10 ms, and never outlives a
+# revocation.
 # Each function call here costs 0.1 % of a small transaction.
 _JUST_SEEN = f"""{_UNHINDERED} AND pg_catalog.abs({_WALL_US}
         OPERATOR(pg_catalog.-)

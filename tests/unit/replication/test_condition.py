@@ -11,7 +11,7 @@ from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
 from .test_manager import REPORT, FakeReplicator
-from .test_manager_set_up import build_manager
+from .test_manager_set_up import build_configured_manager
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ from .test_manager_set_up import build_manager
 def test_restored_database_is_healthy_only_if_the_peer_has_lost_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition, peer_lost_rows: bool, healthy: bool
 ) -> None:
-    manager = build_manager(tmp_path, FakeReplicator())
+    manager = build_configured_manager(tmp_path, FakeReplicator())
     monkeypatch.setitem(REPORT, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
@@ -41,7 +41,7 @@ def test_failed_report_is_unhealthy_only_if_the_database_is_unavailable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition
 ) -> None:
     replicator = FakeReplicator()
-    manager = build_manager(tmp_path, replicator)
+    manager = build_configured_manager(tmp_path, replicator)
 
     def ask(verb: str, *_: object) -> dict[str, str]:
         if verb != "condition":
@@ -55,7 +55,7 @@ def test_failed_report_is_unhealthy_only_if_the_database_is_unavailable(
 
 
 def test_census_file_is_deleted_on_leaving_the_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    manager = build_manager(tmp_path, FakeReplicator())
+    manager = build_configured_manager(tmp_path, FakeReplicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
     monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)
     manager.set_up()
