@@ -1,9 +1,9 @@
 """Seeded faults on a real pair, for as many minutes as are asked for, and both nodes booting together.
 
 Each episode gives the figures of its fault's cases, or of ``overlapping`` where there were several. Pairs with an
-arbiter have cases of their own, which begin with how it is used. The table of bounds is ``tests/tools/chaos/bounds.py``; a
-figure beyond its bound is a failure. Records and pictures are beside the figures, in ``.work/bench/chaos-...``. See
-``tests/README.md``.
+arbiter have cases of their own, which begin with how it is used. The table of bounds is
+``tests/tools/chaos/bounds.py``; a figure beyond its bound is a failure. Records and pictures are beside the figures, in
+``.work/bench/chaos-...``. See ``tests/README.md``.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.history.manager import HistoryManager
 from tests.unit.gateways import World, in_memory, without_real_links
 from tests.unit.history.pair import Pair, fill_month
 from tests.web.fake_agent import FakeAgent
@@ -76,7 +77,7 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
             ):
                 figures[case] = _ms(partial(get, path))
             figures["strip_size"] = len(get("/strip?span=month")) / 1000
-            figures["file"] = world.a.service._history.archive.path.stat().st_size / 1000
+            figures["file"] = world.a.agent.get(HistoryManager).archive.path.stat().st_size / 1000
             results.add({case: figures[case] for case in cases})
         world.close()
 

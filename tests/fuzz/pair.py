@@ -5,29 +5,36 @@ from __future__ import annotations
 import base64
 import json
 import shutil
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from contextlib import ExitStack
-from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
 import pytest
-from flask_hsmx_cluster.replication.quarantine.admin import DataAdmin
 
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.core.settings.pppoe import MAX_CONNECTIONS
 from flask_hsmx_cluster.core.settings.revisions import MAX_LINEAGE, Revision
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
-from flask_hsmx_cluster.notify.manager import MAX_RECEIVED_IDS, MAX_REPORTED_ALARMS
+from flask_hsmx_cluster.firewall.manager import FirewallManager
+from flask_hsmx_cluster.history.manager import HistoryManager
+from flask_hsmx_cluster.notify.manager import MAX_RECEIVED_IDS, MAX_REPORTED_ALARMS, NotifyManager
 from flask_hsmx_cluster.notify.message import Notice
 from flask_hsmx_cluster.pppoe.manager import PPPoEManager
 from flask_hsmx_cluster.replication.manager import CREDENTIALS
 from flask_hsmx_cluster.replication.prepare import preflight as replication_preflight
+from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
+from flask_hsmx_cluster.services.config import ServicesConfig
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
-from tests.unit.gateways import World, in_memory, without_real_links
-from tests.unit.replication.quarantine.test_requests import Link
+from flask_hsmx_cluster.services.guest_monitor import GuestMonitor
+from flask_hsmx_cluster.services.manager import ServicesManager
+from flask_hsmx_cluster.settings.sync import SettingsSync
+from tests.unit.gateways import Gateway, World, in_memory, without_real_links
+from tests.unit.replication.fakes import FakeWorker
+from tests.unit.replication.quarantine.test_requests import FakeReplicator
 from tests.unit.replication.test_forming import Database
 
 from .target import Broken
@@ -41,27 +48,31 @@ _SHOWN = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable"
 
 
 class Replicator(Database):
-    """Answers what the desk asks, too."""
+    """A fake replicator that also answers requests about the quarantine and migrations."""
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
-        self._data_admin = Link(2)
+        self._quarantine = FakeReplicator(2)
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb in ("survey", "count_rows", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
         if verb.startswith("migration_"):
             return {"mode": "in_place", "changed": False, "revision": ""}
-        self._data_admin.asked.clear()
+        self._quarantine.requests.clear()
         seen = super().ask(verb) if verb == "look" else {}
-        return {**seen, **self._data_admin.ask(verb, timeout_s, **arguments)}
+        return {**seen, **self._quarantine.ask(verb, timeout_s, **arguments)}
 
 
-class FilesProcess:
-    """Takes every order of the agent's side of the files."""
+class FakeServicesWorker(FakeWorker):
+    """Accepts every request."""
 
-    def alive(self) -> bool:
-        return True
+    def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
+        return {}
+
+
+class FakeFilesWorker(FakeWorker):
+    """Accepts every request, and reports one directory."""
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb == "configure":
@@ -81,6 +92,7 @@ class FuzzPair:
         self._stack.callback(patch.undo)
         without_real_links(patch)
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
+        patch.setattr("flask_hsmx_cluster.replication.manager.REPLICATION_START_TIMEOUT_S", 0)  # nothing is copied here
         patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _no_ruleset)
         self._root = self._stack.enter_context(in_memory())
         self._formed = formed
@@ -100,18 +112,8 @@ class FuzzPair:
         self.world = World(self.place, self.replicators)
         for name, gateway in self.world.gateways.items():
             (self.place / name / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-            service = gateway.service
-            config = gateway.config
-            files = Files((Tree("portal", "/srv/portal"),))
-            object.__setattr__(config, "files", files.to_json())
-            side = FilesManager(service._cluster, service._rpc, FilesProcess(), lambda job: None)  # type: ignore[arg-type]
-            side._own = {"key": KEY, "secret": "5" * 64}
-            service._files = side
-            service._managers.append(side)
-            shown: Any = SimpleNamespace(shown=lambda key: {}, command=lambda *one, **wish: None)
-            ConntrackMonitor(service._cluster, service._rpc, shown.shown)
-            PPPoEManager(service._cluster, service._rpc, shown)
-            service._notifier._send = _not_sent  # type: ignore[assignment]
+            _add_worker_features(gateway)
+            gateway.agent.get(NotifyManager)._send = _not_sent
 
     def _share(self) -> None:
         for replicator in self.replicators.values():
@@ -126,8 +128,7 @@ class FuzzPair:
     def renew(self) -> None:
         """Start both agents anew on what they had in the beginning."""
         for gateway in self.world.gateways.values():
-            if gateway.agent.get(DataAdmin) is not None:
-                gateway.agent.get(DataAdmin)._bulk.stop()
+            gateway.agent.get(QuarantineManager)._bulk.stop()
             gateway.store.close()
         if self._number > 1:
             shutil.rmtree(self.place)
@@ -231,37 +232,52 @@ class FuzzPair:
 
     def check_bounds(self) -> None:
         """Raise :class:`Broken` if gateway A remembers more of what it was told than it should."""
-        service = self.world.a.service
-        rpc = service._rpc
-        notifier = service._notifier
-        revision_state = service._cluster.revision_state()
+        agent = self.world.a.agent
+        rpc = agent.rpc
+        notifier = agent.get(NotifyManager)
+        revision_state = agent.cluster.revision_state()
         for what, size, most in (
             ("incarnations", len(rpc._incarnations), 1),
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
-            ("news", len(notifier._taken), MAX_RECEIVED_IDS),
+            ("news", len(notifier._received_ids), MAX_RECEIVED_IDS),
             ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED_ALARMS),
-            ("sessions", len(service._cluster.peer_sessions), MAX_CONNECTIONS),
+            ("sessions", len(agent.get(PPPoEManager)._peer_sessions), MAX_CONNECTIONS),
             ("forebears", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
         ):
             if size > most:
                 raise Broken(f"{size} {what} of the other gateway are remembered, {most} should be")
 
 
+def _add_worker_features(gateway: Gateway) -> None:
+    """Give an agent the features that need a worker process, with fake workers."""
+    agent, config, store, heartbeat = gateway.agent, gateway.config, gateway.store, gateway.heartbeat
+    cluster, rpc = agent.cluster, agent.rpc
+    object.__setattr__(config, "files", Files((Tree("portal", "/srv/portal"),)).to_json())
+    files_worker: Any = FakeFilesWorker()
+    services_worker: Any = FakeServicesWorker()
+    files = agent.add(FilesManager(cluster, config, store, heartbeat, rpc, files_worker, agent.wake))
+    files._own_keys = {"key": KEY, "secret": "5" * 64}
+    client = ServicesClient(None, store.record)
+    services = ServicesManager(cluster, config, store, heartbeat, rpc, services_worker, client)
+    agent.add(ConntrackMonitor(cluster, config, store, heartbeat, rpc, services.conntrack_status))
+    agent.add(GuestMonitor(ServicesConfig(), heartbeat, rpc, list))
+    agent.add(PPPoEManager(cluster, config, store, rpc, services))
+
+
 def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
     """Return real requests and answers of B's agent to A's, in the clear: each as its verb and the whole message."""
     found: list[tuple[str, Any]] = []
-    service = pair.world.b.service
-    rpc = service._rpc
-    ask_sealed = rpc._ask_sealed
+    rpc = pair.world.b.agent.rpc
+    send_sealed = rpc._send_sealed
 
     def listen(target: Any, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
-        answer = ask_sealed(target, payload, timeout_s, repeatable)
+        answer = send_sealed(target, payload, timeout_s, repeatable)
         found.append((json.loads(payload)["verb"], json.loads(payload)))
         found.append(("", json.loads(answer)))
         return answer
 
-    with mock.patch.object(rpc, "_ask_sealed", listen):
-        for job in _jobs(service):
+    with mock.patch.object(rpc, "_send_sealed", listen):
+        for job in _jobs(pair.world.b):
             try:
                 job()
             except ClusterError:
@@ -269,11 +285,14 @@ def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
     return found
 
 
-def _jobs(service: Any) -> list[Any]:
-    revisions = service._revisions
-    own = service._cluster.node_id
-    other = service._rpc.peer().node_id
-    ask = service._rpc.ask
+def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
+    service, agent = gateway.service, gateway.agent
+    revisions = agent.get(SettingsSync)
+    own = agent.cluster.node_id
+    other = agent.rpc.peer().node_id
+
+    def ask(verb: str, /, **arguments: object) -> object:
+        return agent.rpc.send(agent.rpc.handlers.read(verb, arguments))
 
     def edit(**how: Any) -> None:
         held = service.settings()
@@ -289,7 +308,7 @@ def _jobs(service: Any) -> list[Any]:
         edit,
         sync,
         lambda: service.firewall([]),
-        lambda: service._firewall.preflight(_Report()),
+        lambda: agent.get(FirewallManager).preflight(_Report()),  # type: ignore[arg-type]
         service.renewal_look,
         lambda: service.renewal_begin("certificate"),
         service.renewal_end,
@@ -316,18 +335,40 @@ def _jobs(service: Any) -> list[Any]:
         lambda: ask("data_fork"),
         lambda: ask("data_look"),
         lambda: service.quarantine(node=other),
-        lambda: service.quarantine_row(1, other),
-        lambda: service.discard([1], other),
+        lambda: service.quarantine_row(1, node=other),
+        lambda: service.discard([1], node=other),
         lambda: service.reapply(1, node=other),
-        lambda: service.swept(other),
+        lambda: service.swept(node=other),
         lambda: service.sweep("discard", upto=2, node=other),
-        lambda: service.sweep_stop(other),
-        lambda: service.aside(other),
-        lambda: service.aside_delete("hsmx_cluster_aside", other),
-        lambda: service.quarantine_value(1, "new_row", "code", 0, other),
+        lambda: service.sweep_stop(node=other),
+        lambda: service.sweep("discard", upto=2, row=1, node=other),
+        lambda: service.sweep_stop(node=other),
+        lambda: service.aside(node=other),
+        lambda: service.aside_delete("hsmx_cluster_aside", node=other),
+        lambda: service.quarantine_value(1, "new_row", "code", offset=0, node=other),
         service.verify,
         service.verified,
-        service._history._copy,
+        agent.get(HistoryManager)._copy_history,
+        lambda: ask("history", event=0, sample=0),
+        lambda: ask("data_verify"),
+        lambda: ask("data_repair"),
+        lambda: ask("data_apply", row_id=1),
+        lambda: ask("data_apply_some", ids=[1, 2]),
+        lambda: ask("data_make", row_id=1),
+        lambda: ask("data_make_some", ids=[1, 2]),
+        lambda: ask("data_unmarked"),
+        lambda: ask("data_release"),
+        lambda: ask("migration_obstacles"),
+        lambda: ask("migration_pause"),
+        lambda: ask("migration_renew_pause"),
+        lambda: ask("migration_resume", cut_off=False),
+        lambda: ask("pppoe_report"),
+        lambda: ask("guest_checks", failing=True),
+        lambda: ask("check_virtual_mac", settings=service.settings()["settings"]),
+        lambda: ask("proofs"),
+        lambda: ask("expect", action="failover"),
+        lambda: ask("rehearsal_read"),
+        lambda: ask("rehearsal_stop"),
         lambda: ask("support", part="versions"),
         lambda: ask("active"),
         lambda: ask("maintenance", left_s=3600),

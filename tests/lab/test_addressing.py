@@ -14,6 +14,7 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat.devices import (
     create_lease,
+    describe_port,
     ensure_virtual_devices,
     ports_now,
     remove_virtual_devices,
@@ -66,13 +67,17 @@ class Gateway:
         cluster = SimpleNamespace(
             node_id="a" * 32,
             replaced=False,
-            config=SimpleNamespace(node_name="A"),
-            store=SimpleNamespace(record=lambda *event: self.events.append(event)),
-            heartbeat=SimpleNamespace(ports=lambda: [port.as_dict() for port in ports_now()], alarms=list),
-            heads=lambda: self.applied and SimpleNamespace(applied=SimpleNamespace(settings=self.applied)),
+            settings=lambda: self.applied,
             role=lambda: "active" if self.active else "passive",
         )
-        self.manager = manager.NetworksManager(cluster, SimpleNamespace(handle=lambda *_: None), lambda _job: None)
+        self.manager = manager.NetworksManager(
+            cluster,
+            store=SimpleNamespace(record=lambda *event: self.events.append(event)),
+            heartbeat=SimpleNamespace(ports=lambda: [describe_port(port) for port in ports_now()], alarms=list),
+            config=SimpleNamespace(node_name="A"),
+            rpc=SimpleNamespace(),
+            wake=lambda _job: None,
+        )
 
     def share(self, *networks: str, **options) -> None:
         self.applied = settings_of(*networks, **options)

@@ -38,16 +38,17 @@ SETTINGS = Settings(
 )
 
 
-class Ledger:
+class SlowStore:
     """A node store that is slow: something happens while it writes the terms."""
 
     def __init__(self, meanwhile: Callable[[], None]) -> None:
         self._meanwhile = meanwhile
+        self.terms = self
 
-    def reserved_term(self) -> int:
+    def highest_reserved(self) -> int:
         return 0
 
-    def reserve_term(self, _upto: int) -> None:
+    def reserve(self, _upto: int) -> None:
         self._meanwhile()
 
     def data_freshness(self) -> DataFreshness:
@@ -80,7 +81,7 @@ def test_a_carrier_change_while_settings_are_applied_is_noticed(
     with lab.a.namespace.entered():
         link("down" if state == "up" else "up")
         during: dict[str, Callable[[], None]] = {change: lambda: link(state)}
-        writer = StoreWriter(Ledger(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
+        writer = StoreWriter(SlowStore(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
         loop = HeartbeatLoop(writer, TermMemory(tmp_path), 5555)
 
         def build(membership: Membership, _found: object) -> dict[str, PortFrames]:

@@ -19,7 +19,7 @@ def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
         namespace = lab.a.namespace
         for table in (f"arp {proxy_guard.TABLE}", f"ip6 {proxy_guard.TABLE}", f"netdev {steering.TABLE}"):
             namespace.run("nft", f"add table {table}")
-        namespace.ip(*(f"rule add fwmark {proxy_guard.MARK} iif {port} blackhole" for port in ("lan0", "lo")))
+        namespace.ip(*(f"rule add fwmark {proxy_guard.PROXY_MARK} iif {port} blackhole" for port in ("lan0", "lo")))
         for _ in range(2):
             namespace.run("sh", "-ec", going_back)
             assert "hsmx" not in namespace.run("nft", "list tables")

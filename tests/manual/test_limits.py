@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster import control, models
-from flask_hsmx_cluster.agent import api as agent_api
 from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.config import MAX_ENDPOINTS
 from flask_hsmx_cluster.core.decision import evidence
 from flask_hsmx_cluster.core.heartbeat import datagram, router_advertiser, transport
 from flask_hsmx_cluster.core.linux import packet_socket, router_advertisement
-from flask_hsmx_cluster.core.node import control_server, peer
+from flask_hsmx_cluster.core.node import control_server, handlers
+from flask_hsmx_cluster.core.rpc import envelope
 from flask_hsmx_cluster.core.rpc.worker import LONGEST_LINE
 from flask_hsmx_cluster.core.settings import interfaces as interfaces_config
 from flask_hsmx_cluster.core.settings import model, revisions
@@ -23,9 +23,10 @@ from flask_hsmx_cluster.core.store import store as store_store
 from flask_hsmx_cluster.core.web import access
 from flask_hsmx_cluster.files import config as files_config
 from flask_hsmx_cluster.files import dry_run, state_files
-from flask_hsmx_cluster.firewall import port_probes
+from flask_hsmx_cluster.firewall import peer_api as firewall_api
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.network import alias_import
+from flask_hsmx_cluster.network import api as network_api
 from flask_hsmx_cluster.notify import __main__ as sending
 from flask_hsmx_cluster.notify import delivery, message, policy, sender, webhook
 from flask_hsmx_cluster.notify import manager as notify_manager
@@ -34,7 +35,7 @@ from flask_hsmx_cluster.renewal import certificate, probe
 from flask_hsmx_cluster.replication.postgres import pgoutput
 from flask_hsmx_cluster.replication.quarantine import api as quarantine_api
 from flask_hsmx_cluster.replication.scope import scope
-from flask_hsmx_cluster.settings import checks, parsing
+from flask_hsmx_cluster.settings import parsing, peer_ports
 from flask_hsmx_cluster.web import api, monitoring
 
 from .pages import DOCS
@@ -48,11 +49,11 @@ MI = 1024 * 1024
     [
         (
             "Heartbeats",
-            f"{datagram.LONGEST} bytes, {datagram.MAX_CAUSES} causes, {datagram.MAX_PORTS} interfaces, "
+            f"{datagram.MAX_SIZE} bytes, {datagram.MAX_CAUSES} causes, {datagram.MAX_PORTS} interfaces, "
             f"{transport.DATAGRAMS_PER_TURN} per",
         ),
         ("ARP", f"{packet_socket.FRAMES_PER_TURN} per turn"),
-        ("Neighbours", f"2 × {evidence.KEPT} per"),
+        ("Neighbours", f"2 × {evidence.MAX_NEIGHBOURS} per"),
         (
             "Router messages",
             f"{router_advertisement.MESSAGES_PER_TURN} per turn, {router_advertiser.MAX_OTHER_ROUTERS} ",
@@ -62,19 +63,21 @@ MI = 1024 * 1024
             f"{control.MAX_MESSAGE // KI} KiB, {control_server.RATE_PER_S:.0f} a second "
             f"(bursts of {control_server.BURST:.0f}), {control_server.MAX_RELAYED} at a time",
         ),
-        ("Replay protection", f"{peer.MAX_REMEMBERED} requests"),
+        ("Replay protection", f"{envelope.MAX_REMEMBERED} requests"),
         ("Pairing", f"{pairing.LIFETIME_S // 60} minutes, {pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} "),
         ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MAX_ENDPOINTS} members"),
         (
             "Notification answers",
-            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_ANSWER} characters shown, {delivery.SOCKET_TIMEOUT_S:.0f} s to "
-            f"connect, {delivery.REPLY_TIMEOUT_S:.0f} s per answer, {sender.SEND_TIMEOUT_S - sender.TIMEOUT_MARGIN_S:.0f} s in total "
+            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_ANSWER} characters shown, "
+            f"{delivery.SOCKET_TIMEOUT_S:.0f} s to connect, {delivery.REPLY_TIMEOUT_S:.0f} s per answer, "
+            f"{sender.SEND_TIMEOUT_S - sender.TIMEOUT_MARGIN_S:.0f} s in total "
             f"(tests {delivery.TOTAL_TIMEOUT_S} s), {sending.MAX_MEMORY_BYTES // MI} MiB",
         ),
         (
             "HTTPS certificates",
             f"{certificate.MAX_NAMES} names of {certificate.MAX_CHARACTERS} characters, "
-            f"{probe.SOCKET_TIMEOUT_S:.0f} s per step, {looking.TOTAL_TIMEOUT_S} s in total, {looking.MAX_MEMORY_BYTES // MI} ",
+            f"{probe.SOCKET_TIMEOUT_S:.0f} s per step, {looking.TOTAL_TIMEOUT_S} s in total, "
+            f"{looking.MAX_MEMORY_BYTES // MI} ",
         ),
         ("`/health`", f"every {monitoring.FRESH_S} s"),
         ("Settings revision", f"{revisions.MAX_LINEAGE} ancestors"),
@@ -85,8 +88,8 @@ MI = 1024 * 1024
             f"each, {notify_manager.MAX_RECEIVED_IDS} ids",
         ),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
-        ("Interfaces", f"{checks.MAX_PORTS}, with {checks.MAX_ADDRESSES} addresses"),
-        ("Interfaces", f"{port_probes.MAX_SERVICES} services"),
+        ("Interfaces", f"{peer_ports.MAX_PORTS}, with {peer_ports.MAX_ADDRESSES} addresses"),
+        ("Interfaces", f"{firewall_api.MAX_SERVICES} services"),
         ("Tables", f"{scope.MAX_TABLES}, with {scope.MAX_COLUMNS} columns"),
         ("Changed files", f"{files_config.MAX_PATHS} paths of {files_config.MAX_PATH} characters"),
         ("File copies", f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free. More than {dry_run.MAX_DELETIONS}"),
@@ -102,11 +105,11 @@ MI = 1024 * 1024
         ("REST body", f"{api.MAX_BODY // KI} KiB"),
         (
             "Alias list",
-            f"{alias_import.MAX_LIST // KI} Ki characters, {alias_import.MAX_LINES:,} lines of "
+            f"{network_api.MAX_LIST // KI} Ki characters, {alias_import.MAX_LINES:,} lines of "
             f"{alias_import.MAX_LINE} characters",
         ),
         ("Typed values", f"address {parsing.MAX_ADDRESS_LENGTH} characters, time {parsing.MAX_TIME_LENGTH} "),
-        ("Events per request", f"{agent_api.MAX_EVENTS_SIZE:,} characters"),
+        ("Events per request", f"{handlers.MAX_EVENTS_SIZE:,} characters"),
         ("Quarantine per request", f"{quarantine_api.MAX_ROWS} rows"),
         ("Settings |", f"{model.MAX_SIZE // KI} KiB, {model.MAX_VIRTUAL_IPS} virtual IPs"),
         ("Networks", f"{networks_config.MAX_NETWORKS} networks"),

@@ -17,13 +17,14 @@ from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
+from flask_hsmx_cluster.core.rpc.worker_api import AcquireGrant
 from tests.unit.arbiter.test_arbiter import HEADER, ok
 
 from ..target import Broken, Target, line
 from .server import Connection, reached
 
 _STATED = ArbiterConfig(("https://10.0.0.7:2379", "https://10.0.0.8:2379"), "", "", "")
-_ASKED = {"turn": 1, "key": "/hsmx-cluster/1", "owner": "aa", "ttl_s": 6}
+_REQUEST = AcquireGrant(turn=1, key="/hsmx-cluster/1", owner="aa", ttl_s=6)
 _LEASE = {"ID": "7000", "TTL": "6"}
 _OURS: dict[str, Any] = {"succeeded": True, "responses": [{"response_range": {"kvs": [{"lease": "7000"}]}}]}
 _TAKEN = {"responses": [{"response_txn": {"succeeded": True, "responses": [{"response_put": HEADER}]}}]}
@@ -92,9 +93,11 @@ class Fuzzed(Target):
         trusting: Any = SimpleNamespace(wrap_socket=lambda _plain, server_hostname: Connection(answers))
         self._etcd.context = lambda: trusting  # type: ignore[method-assign]
         # What ends a wait needs a real socket, and a thread for each question.
-        with reached(_Plain(answers)), mock.patch.object(etcd, "_bounded", lambda *_: nullcontext()):
-            for verb in ("ask", "ask", "look", "leave"):
-                process._carry_out({"verb": verb, "arguments": _ASKED})
+        with reached(_Plain(answers)), mock.patch.object(etcd, "_limit_time", lambda *_: nullcontext()):
+            process.acquire_grant(_REQUEST)
+            process.acquire_grant(_REQUEST)
+            process._report_reachability(process._probe_etcd)
+            process.release_grant()
         return any(one.get("word") in ("granted", "denied") for one in self._told.told)
 
     def check_bounds(self) -> None:

@@ -13,7 +13,7 @@ from ..target import Broken, Target, line
 from .heartbeats import Heartbeats, Socket
 
 
-class _Prompt(Socket):
+class _FastSocket(Socket):
     def close(self) -> None: ...
 
     def fileno(self) -> int:
@@ -35,7 +35,7 @@ class Fuzzed(Target):
         ]
         for link in self._links:
             WorkerProcess.__init__(link)
-        self._hands = (
+        self._clients: tuple[DatabaseClient | ServicesClient | ArbiterClient, ...] = (
             DatabaseClient(self._links[0], True),  # type: ignore[arg-type]
             ServicesClient(self._links[1], lambda *told: self._events.append(told)),  # type: ignore[arg-type]
             ArbiterClient(self._links[2], required=True),  # type: ignore[arg-type]
@@ -63,11 +63,11 @@ class Fuzzed(Target):
     def take(self, data: bytes) -> bool:
         self._events.clear()
         with self._of.clock():
-            for link, hand in zip(self._links, self._hands, strict=True):
-                prompt = _Prompt()
-                prompt.waiting = [data + b"\n"]
-                link._prompt, link._lines = prompt, b""  # type: ignore[assignment]
-                for event in hand.receive() or ():
+            for link, client in zip(self._links, self._clients, strict=True):
+                fast_socket = _FastSocket()
+                fast_socket.waiting = [data + b"\n"]
+                link._fast, link._lines = fast_socket, b""  # type: ignore[assignment]
+                for event in client.receive() or ():
                     self._of.runtime.dispatch(event)
                 if len(link._lines) > LONGEST_LINE:
                     raise Broken("a line without end fills the memory")

@@ -11,6 +11,7 @@ from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.store.store import PeerInfo
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.interfaces.manager import InterfaceManager
 from tests.unit.gateways import ENDS_OF_B
 
 from ..pair import EVENTS, FuzzPair
@@ -83,10 +84,10 @@ class Fuzzed(Target):
         self._attach()
 
     def _attach(self) -> None:
-        service = self._of.world.a.service
-        self._server = ControlServer(self._of.world.a.config, service)
+        agent = self._of.world.a.agent
+        self._server = ControlServer(agent.config, agent.control)
         # What answers or does not is another target's business, and waiting for it costs executions.
-        service._interfaces.watch = lambda: ""
+        agent.get(InterfaceManager).watch = lambda: ""  # type: ignore[method-assign]
         facts = self._of.world.a.store.peer()
         assert isinstance(facts, PeerInfo)
 
@@ -101,7 +102,7 @@ class Fuzzed(Target):
     def take(self, data: bytes) -> bool:
         try:
             verb, arguments, _user = control_server._parse(self._of.specific(data))
-            answer = self._server._carry_out(verb, arguments)
+            answer = self._server._dispatch(self._of.world.a.agent.control.read(verb, arguments))
         except ClusterError as error:
             answer = error.as_dict()
             taken = False

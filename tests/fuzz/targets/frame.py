@@ -62,7 +62,10 @@ class Fuzzed(Target):
         return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._of.core.role
 
     def check_bounds(self) -> None:
-        if len(self._of.runtime._seen) > 257 or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.KEPT:
+        if (
+            len(self._of.runtime._seen) > 257
+            or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.MAX_NEIGHBOURS
+        ):
             raise Broken("strangers fill the memory")
 
     def close(self) -> None:

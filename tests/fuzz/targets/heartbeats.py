@@ -90,7 +90,7 @@ class Heartbeats:
         self.runtime.former = {}
         self.runtime.eviction = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
         self.evicted = 0
-        self.runtime.evicted = self._evict
+        self.runtime.on_evicted = self._evict
         self.runtime.membership = SimpleNamespace()  # type: ignore[assignment]
 
     def _evict(self) -> None:

@@ -7,7 +7,7 @@ from typing import Any
 from unittest import mock
 
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.membership import join
+from flask_hsmx_cluster.membership import pairing
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 
 from ..pair import EVENTS, FuzzPair
@@ -31,7 +31,7 @@ class Fuzzed(Target):
     def _join(self) -> None:
         code = self._of.world.a.service.create(settings_of_one())["code"]
         self._number = -1
-        on_answer = join.pairing.Joiner.on_answer
+        on_answer = pairing.Joiner.on_answer
 
         def answered(joiner: Any, data: bytes) -> bytes:
             true = on_answer(joiner, data)
@@ -39,7 +39,7 @@ class Fuzzed(Target):
             self._heard.append(true)
             return self._answer if self._number == self._step else true
 
-        with mock.patch.object(join.pairing.Joiner, "on_answer", answered):
+        with mock.patch.object(pairing.Joiner, "on_answer", answered):
             self._of.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def seeds(self) -> list[bytes]:

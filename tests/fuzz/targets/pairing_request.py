@@ -8,8 +8,10 @@ from collections.abc import Hashable
 from typing import Any
 
 from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.membership import pairing
+from flask_hsmx_cluster.membership.introduction import describe_self
 from flask_hsmx_cluster.membership.invitation import InvitationManager
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
@@ -52,9 +54,9 @@ class Fuzzed(Target):
         )
         self._joiner: pairing.Joiner | None = None
 
-    def _facts(self) -> dict[str, Any]:
-        cluster = self._of.world.b.agent.cluster
-        return cluster.facts(cluster.heartbeat.ports()).to_dict()
+    def _facts(self) -> object:
+        gateway = self._of.world.b
+        return write(describe_self(gateway.agent.cluster, gateway.heartbeat, gateway.config))
 
     def seeds(self) -> list[bytes]:
         database = self._of.replicators["B"].told(SCOPE)

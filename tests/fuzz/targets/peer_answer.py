@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
 from flask_hsmx_cluster.control import MAX_LINE
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.files.manager import FilesManager
+from flask_hsmx_cluster.firewall.manager import FirewallManager
+from flask_hsmx_cluster.notify.manager import NotifyManager
+from flask_hsmx_cluster.replication.manager import ReplicationManager
+from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
 
 from ..pair import EVENTS, FuzzPair, conversation
@@ -37,35 +42,37 @@ class Fuzzed(Target):
         world.a.agent.rpc._post = post
         service = world.a.service
         other = self._of.ids[1]
-        data: Any = service._data
-        self._calls = [
+        agent = world.a.agent
+        replication = agent.get(ReplicationManager)
+        files = agent.get(FilesManager)
+        self._calls: list[Callable[[], Any]] = [
             service.peer_ports,
             self._deliver,
             lambda: service.propose(*self._edited()),
-            service._firewall._check_ports,
+            agent.get(FirewallManager)._check_ports,
             service.renewal_look,
             lambda: service.renewal_begin("certificate"),
             service.verify,
             service.verified,
             lambda: service.quarantine(node=other),
             lambda: service.quarantine(node=other, whole=True),
-            lambda: service.quarantine_row(1, other),
-            lambda: service.quarantine_value(1, "key", "id", 0, other),
-            lambda: service.discard([1], other),
+            lambda: service.quarantine_row(1, node=other),
+            lambda: service.quarantine_value(1, "key", "id", offset=0, node=other),
+            lambda: service.discard([1], node=other),
             lambda: service.reapply(1, node=other),
-            lambda: service.swept(other),
+            lambda: service.swept(node=other),
             lambda: service.sweep("discard", ids=[1], node=other),
-            lambda: service.aside(other),
-            lambda: service.aside_delete("x", other),
-            lambda: service._data_admin.ask_peer(),  # type: ignore[union-attr]
-            data.follow,
-            data.compare,
-            data.choose_link,
-            lambda: service.leave(True),
-            service._notifier.look,
-            service._files.whole_pass,
-            service._files._exchange_facts,
-            service._files.compare,  # type: ignore[union-attr]
+            lambda: service.aside(node=other),
+            lambda: service.aside_delete("x", node=other),
+            agent.get(QuarantineManager).poll_peer,
+            replication.follow,
+            replication.sync_with_peer,
+            replication.choose_link,
+            lambda: service.leave(force=True),
+            agent.get(NotifyManager).poll,
+            files.run_full_pass,
+            files._refresh_credentials,
+            files.compare,
         ]
 
     def _deliver(self) -> object:
@@ -94,7 +101,7 @@ class Fuzzed(Target):
             self._answer = data
         try:
             found = self._calls[number % len(self._calls)]()
-            found = list(found) if hasattr(found, "__next__") else found  # type: ignore[call-overload]
+            found = list(found) if hasattr(found, "__next__") else found
         except ClusterError as error:
             found = error.as_dict()
             refused = True

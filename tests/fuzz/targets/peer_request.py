@@ -22,7 +22,7 @@ class Fuzzed(Target):
 
     def __init__(self) -> None:
         self._of = FuzzPair()
-        verbs = self._of.world.a.agent.rpc._handlers
+        verbs = self._of.world.a.agent.rpc.handlers._declarations
         self.words = (*(verb.encode() for verb in verbs), b"arguments", b"facts", b"@A", b"@B", b"@HEAD")
 
     def seeds(self) -> list[bytes]:
