@@ -63,8 +63,8 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     namespaces = [gateway.namespace for gateway in lab.gateways]
     with AddressWatch(*namespaces) as watch, Pinger(lab.client, lab.virtual_ip) as pinger:
         at = time.monotonic()
-        with _starting(lab.gateways):
-            answered = _answered(pinger, at)
+        with _start_gateways(lab.gateways):
+            answered = _first_echo_time(pinger, at)
         deadline = time.monotonic() + WITHIN_S
         while sorted(roles(lab).values()) != ["active", "passive"] and time.monotonic() < deadline:
             time.sleep(0.1)
@@ -85,7 +85,7 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     return figures, "; ".join(wrong)
 
 
-def _answered(pinger: Pinger, at: float) -> float:
+def _first_echo_time(pinger: Pinger, at: float) -> float:
     """Return when the first echo was answered; the end of the time for it if none was."""
     try:
         return pinger.wait_for_reply(at, WITHIN_S)
@@ -94,7 +94,7 @@ def _answered(pinger: Pinger, at: float) -> float:
 
 
 @contextlib.contextmanager
-def _starting(gateways: tuple[Gateway, ...]) -> Iterator[None]:
+def _start_gateways(gateways: tuple[Gateway, ...]) -> Iterator[None]:
     """Start all that runs on each gateway, in threads: neither waits for the other."""
 
     def start(gateway: Gateway, after_s: float) -> None:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from sample_app.lab import LabError
-from tests.tools.chaos.__main__ import line
+from tests.tools.chaos.__main__ import format_episode
 from tests.tools.chaos.bounds import AFTER_STALL, bound
 from tests.tools.chaos.driver import Run
 from tests.tools.chaos.kinds import possible
@@ -60,18 +60,18 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int, m
     """
     wanted = [arbiter for arbiter in PREFIXES if set(cases) & set(_units(arbiter))]
     for arbiter in wanted:
-        _chaos(results, minutes / len(wanted), arbiter)
+        _run_chaos(results, minutes / len(wanted), arbiter)
         print(beside_bounds(results, arbiter))
     if set(cases) & set(booting.UNITS):
         booting.measure(results, runs)
 
 
-def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
+def _run_chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
     def add(figures: dict[str, float]) -> None:
         results.add({PREFIXES[arbiter] + name: value for name, value in figures.items()})
 
-    def told(verdict: Verdict, record: Record, took_s: float) -> None:
-        print(line(verdict, record), file=sys.stderr, flush=True)
+    def record_episode(verdict: Verdict, record: Record, took_s: float) -> None:
+        print(format_episode(verdict, record), file=sys.stderr, flush=True)
         for violation in verdict.violations:
             results.add_failure(PREFIXES[arbiter] + verdict.case, f"{violation.invariant}: {violation.text}")
         if not record.of(FAULT):
@@ -89,7 +89,7 @@ def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
             }
         )
 
-    run = Run(SEED + arbiter, results.path.with_suffix(""), told=told, arbiter=arbiter)
+    run = Run(SEED + arbiter, results.path.with_suffix(""), on_episode=record_episode, arbiter=arbiter)
     left_s = minutes * 60 - sum(results.values.get(f"{PREFIXES[arbiter]}episode_s", ()))
     try:
         run.go_on(results.count(f"{PREFIXES[arbiter]}faults"), left_s)

@@ -38,7 +38,7 @@ TURN_S = 1.0
 # Promotion
 
 
-class _Turns:
+class _AlternatingPair:
     """Two gateways that take turns at being active."""
 
     def __init__(self, a: GatewayDatabase, b: GatewayDatabase, tables: Sequence[str]) -> None:
@@ -80,13 +80,13 @@ class _Turns:
 
 
 def _promotion(
-    sequences: int, fault: Callable[[_Turns], contextlib.AbstractContextManager[object]], case: str
+    sequences: int, fault: Callable[[_AlternatingPair], contextlib.AbstractContextManager[object]], case: str
 ) -> Stage:
     @contextlib.contextmanager
     def ready() -> Iterator[Run]:
         tables = [f"t{number}" for number in range(sequences)]
         with two_servers() as servers, two_sides(servers, *numbered_tables(tables, bulk=["bulk"])) as sides:
-            turns = _Turns(*sides, tables)
+            turns = _AlternatingPair(*sides, tables)
 
             def run() -> Figures:
                 turns.prepare()
@@ -101,7 +101,7 @@ def _promotion(
 
 
 @contextlib.contextmanager
-def _frozen_peer(turns: _Turns) -> Iterator[None]:
+def _frozen_peer(turns: _AlternatingPair) -> Iterator[None]:
     turns.active.server.freeze()
     try:
         yield
@@ -110,7 +110,7 @@ def _frozen_peer(turns: _Turns) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _open_transaction(turns: _Turns) -> Iterator[None]:
+def _open_transaction(turns: _AlternatingPair) -> Iterator[None]:
     with turns.passive.server.connect(autocommit=False) as connection:
         connection.execute("INSERT INTO own (v) VALUES ('open')")
         yield
@@ -129,10 +129,10 @@ def _throughput() -> Iterator[Run]:
             _pgbench(server, "-i", "-s", "4", "-q")
         Bare(bare, tables)
         with two_sides(ours, scope, "SELECT 1") as (active, _):
-            yield lambda: _ratios(active, bare[0], scope)
+            yield lambda: _measure_ratios(active, bare[0], scope)
 
 
-def _ratios(active: GatewayDatabase, bare: PostgresServer, scope: Scope) -> Figures:
+def _measure_ratios(active: GatewayDatabase, bare: PostgresServer, scope: Scope) -> Figures:
     """Measure the three in short turns, each time in another order, and compare the medians.
 
     Whatever else the machine does meanwhile then hits all three alike.
@@ -202,7 +202,7 @@ def _bulk_update() -> Iterator[Run]:
         yield run
 
 
-def _no_fault(_turns: _Turns) -> contextlib.AbstractContextManager[object]:
+def _no_fault(_turns: _AlternatingPair) -> contextlib.AbstractContextManager[object]:
     return contextlib.nullcontext()
 
 
@@ -234,7 +234,7 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
             with contextlib.ExitStack() as stack:
                 contenders = [stack.enter_context(stage.ready())]
                 if stage.former and former.case(wanted[0]) in cases:
-                    contenders.append(_of_former(stack.enter_context(stage.former())))
+                    contenders.append(_with_former_case_names(stack.enter_context(stage.former())))
                 for _ in range(missing):
                     for run in contenders:
                         figures = run()
@@ -247,5 +247,5 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
             print(f"{wanted[0]}: FAILED: {error}", file=sys.stderr)
 
 
-def _of_former(run: Run) -> Run:
+def _with_former_case_names(run: Run) -> Run:
     return lambda: {former.case(case): figure for case, figure in run().items()}

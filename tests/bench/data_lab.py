@@ -291,7 +291,7 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
                     **{case: (when - at) * 1000 for case, when in figures.items()},
                     "rejoin": rejoin_ms,
                 }
-            extra = [row for row in kept if not _belongs(row, survivor_names, writers)]
+            extra = [row for row in kept if not _is_rightly_quarantined(row, survivor_names, writers)]
             return {
                 "quarantine_missing": len(missing - quarantined),
                 "quarantine_extra": len(extra),
@@ -303,7 +303,7 @@ def _active_lost(synchronous: bool, install: Callable[[Lab], None] = lambda _: N
         yield run
 
 
-def _belongs(kept: tuple[str, str, str], present: set[str], writers: Writers) -> bool:
+def _is_rightly_quarantined(kept: tuple[str, str, str], present: set[str], writers: Writers) -> bool:
     """Return whether somebody has written what is in quarantine, and the survivor does not have it."""
     table, operation, name = kept
     tried = name.startswith("h") or (name[1:].isdecimal() and writers.tried(int(name[1:])))

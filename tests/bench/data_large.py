@@ -70,7 +70,7 @@ def _write(active: Gateway, first: int) -> None:
 
 
 @contextlib.contextmanager
-def _many_missed() -> Iterator[Run]:
+def _catch_up_many_transactions() -> Iterator[Run]:
     with hotel() as pair:
         rows = iter(range(MISSED, 2**30, MISSED))
 
@@ -86,9 +86,9 @@ def _many_missed() -> Iterator[Run]:
 
 
 @contextlib.contextmanager
-def _much_missed() -> Iterator[Run]:
+def _catch_up_large_table() -> Iterator[Run]:
     """A large table that was there when the gateways were formed, and a minute of four clients without a pause."""
-    with hotel(_large, formed_within_s=FORMED_WITHIN_S) as pair:
+    with hotel(_create_large_table, formed_within_s=FORMED_WITHIN_S) as pair:
 
         def run() -> Figures:
             active = pair.ready(FORMED_WITHIN_S)
@@ -108,7 +108,7 @@ def _much_missed() -> Iterator[Run]:
         yield run
 
 
-def _large(pair: Lab) -> None:
+def _create_large_table(pair: Lab) -> None:
     """Give the gateway that is active first a table of :data:`ROWS` rows."""
     with server_of(pair.gateways[0]).connect(user="hsmx") as connection:
         for first in range(0, ROWS, FILL_ROWS):
@@ -219,8 +219,8 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
 
 
 STAGES = (
-    Stage({"rejoin_100k": "ms"}, _many_missed),
-    Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _much_missed, takes_long=True),
+    Stage({"rejoin_100k": "ms"}, _catch_up_many_transactions),
+    Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _catch_up_large_table, takes_long=True),
     Stage({"forming_10m_ratio": "ratio", "forming_10m": "s"}, _forming, takes_long=True),
     *(
         Stage({f"sale_wait_5m_{kind}": "ms", f"in_step_5m_{kind}": "s"}, partial(_large_transaction, kind), True)

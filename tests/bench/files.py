@@ -41,7 +41,11 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
     if not left:
         return
     with _pair() as lab:
-        for case, work in (("changed_file", _changed), ("bare_rsync_tree", _bare), ("torn_files", _torn)):
+        for case, work in (
+            ("changed_file", _time_changed_file),
+            ("bare_rsync_tree", _time_plain_rsync),
+            ("torn_files", _count_torn_files),
+        ):
             for number in range(left.get(case, 0)):
                 try:
                     figure = work(lab)
@@ -66,7 +70,7 @@ def _pair() -> Iterator[Lab]:
             _write(_path(lab.a, number), random.randrange(LEAST, MOST))
         lab.start()
         form(lab)
-        _alike(lab)
+        _wait_until_synchronised(lab)
         yield lab
 
 
@@ -88,7 +92,7 @@ def _write(path: Path, size: int) -> bytes:
     return data
 
 
-def _alike(lab: Lab) -> None:
+def _wait_until_synchronised(lab: Lab) -> None:
     def synchronised() -> bool:
         tree_lists = [gateway.call("status")["files"]["trees"] for gateway in lab.gateways]
         return all(tree[0]["state"] == "synchronised" for tree in tree_lists)
@@ -96,10 +100,10 @@ def _alike(lab: Lab) -> None:
     _wait(synchronised, "the files do not become the same")
 
 
-def _changed(lab: Lab) -> float:
+def _time_changed_file(lab: Lab) -> float:
     """Return how long one changed file takes to the passive gateway, ms."""
     active = wait_for_roles(lab)
-    _alike(lab)
+    _wait_until_synchronised(lab)
     time.sleep(random.uniform(0.5, 1.5))  # at any moment of the periods of the jobs
     number = random.randrange(FILES)
     copy = _path(lab.other(active), number)
@@ -112,7 +116,7 @@ def _changed(lab: Lab) -> float:
     return (time.monotonic() - began) * 1000
 
 
-def _bare(lab: Lab) -> float:
+def _time_plain_rsync(lab: Lab) -> float:
     """Return how long rsync alone takes for the tree, with one changed file, ms."""
     active = wait_for_roles(lab)
     passive = lab.other(active)
@@ -142,22 +146,22 @@ def _rsync(passive: Gateway, active: Gateway, copy: Path) -> None:
         raise LabError(f"rsync: {done.stderr.strip()}")
 
 
-def _torn(lab: Lab) -> float:
+def _count_torn_files(lab: Lab) -> float:
     """Return how many files the passive gateway's power failure in the middle of a transfer has torn."""
     while True:
         active = wait_for_roles(lab, timeout_s=TIMEOUT_S)
         passive = lab.other(active)
-        _alike(lab)
+        _wait_until_synchronised(lab)
         numbers = random.sample(range(FILES), min(REWRITTEN, FILES))
         former = {number: _path(passive, number).read_bytes() for number in numbers}
         latter = {number: _write(_path(active, number), random.randrange(LEAST, MOST)) for number in numbers}
         began = time.monotonic()
-        while not _arriving(passive):
+        while not _has_partial_files(passive):
             if time.monotonic() - began > 30:
                 raise LabError("no transfer begins")
         time.sleep(random.uniform(0, 0.2))
         lab.faults.power_off(passive)
-        amid = _arriving(passive)
+        amid = _has_partial_files(passive)
         copies = {number: _path(passive, number).read_bytes() for number in numbers}
         torn = sum(copies[number] not in (former[number], latter[number]) for number in numbers)
         lab.faults.power_on(passive)
@@ -165,7 +169,7 @@ def _torn(lab: Lab) -> float:
             return float(torn)
 
 
-def _arriving(gateway: Gateway) -> bool:
+def _has_partial_files(gateway: Gateway) -> bool:
     """Return whether files lie where they wait to be renamed."""
     root = _tree(gateway)
     with contextlib.suppress(OSError):

@@ -72,7 +72,7 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
         "logins_lost": guest.logins_lost - lost + late.logins_lost,
         "pages_failed": guest.errors - errors + late.errors,
         "limits_lost": int(download > UNLIMITED_MBIT or upload > 1.5 * UNLIMITED_MBIT),
-        "accounted_wrongly": sum(not one.accounted_once() for one in (guest, late)),
+        "accounted_wrongly": sum(not visitor.accounted_once() for visitor in (guest, late)),
         "strangers_let_in": int(not late.portal()),
         "download": download,
         "upload": upload,

@@ -67,7 +67,7 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
             get(path)
         for _ in range(left):
             pair.run(2)
-            figures = {"minute": _ms(partial(pair.run, 1)) / 2}
+            figures = {"minute": _cpu_time_ms(partial(pair.run, 1)) / 2}
             pair.record("A", "settings", "info", "Settings were changed.")
             for case, path in (
                 ("strip", "/strip?span=month"),
@@ -75,14 +75,14 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
                 ("history_page", "?span=month"),
                 ("incident_page", f"/incidents/{link}"),
             ):
-                figures[case] = _ms(partial(get, path))
+                figures[case] = _cpu_time_ms(partial(get, path))
             figures["strip_size"] = len(get("/strip?span=month")) / 1000
             figures["file"] = world.a.agent.get(HistoryManager).archive.path.stat().st_size / 1000
             results.add({case: figures[case] for case in cases})
         world.close()
 
 
-def _ms(work: Callable[[], object]) -> float:
+def _cpu_time_ms(work: Callable[[], object]) -> float:
     began = time.process_time()
     work()
     return (time.process_time() - began) * 1000

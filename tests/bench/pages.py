@@ -138,7 +138,7 @@ def _processor_s(gateway: Gateway) -> float:
     return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
 
-def failover_shown(gateway: Gateway, page: Any) -> dict[str, float]:
+def time_failover_display(gateway: Gateway, page: Any) -> dict[str, float]:
     """Return how long an idle page takes to name the new active gateway."""
     until(lambda: gateway.call("status")["readiness"]["ready"], "the cluster is not ready")
     page.wait_for_timeout(SETTLE_S * 1000)
@@ -148,7 +148,7 @@ def failover_shown(gateway: Gateway, page: Any) -> dict[str, float]:
     return {"failover_shown": time.monotonic() - began}
 
 
-def presses(gateway: Gateway, page: Any) -> dict[str, float]:
+def measure_button_presses(gateway: Gateway, page: Any) -> dict[str, float]:
     """Press the button with the countdown of a maintenance 100 times, for as long as a person does."""
     gateway.call("maintenance", on=True, duration_s=600)
     button = page.locator("a[data-dialog=hsmx-end_maintenance]")
@@ -161,7 +161,7 @@ def presses(gateway: Gateway, page: Any) -> dict[str, float]:
     return {"presses_lost": lost}
 
 
-def axe(results: Results) -> None:
+def check_accessibility(results: Results) -> None:
     from ..browser.pictures import every_page
 
     if not (script := Path(os.environ.get("AXE_JS", ""))).is_file():
@@ -169,15 +169,17 @@ def axe(results: Results) -> None:
         return
     source = script.read_text()
     count = 0
-    found = []
+    all_violations = []
     for name, page in every_page():
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         page.evaluate(source)
         violations = page.evaluate("axe.run({resultTypes: ['violations']}).then((result) => result.violations)")
-        found += [f"{name}: {violation['id']} at {violation['nodes'][0]['target']}" for violation in violations]
+        all_violations += [
+            f"{name}: {violation['id']} at {violation['nodes'][0]['target']}" for violation in violations
+        ]
         count += 1
-    results.add({"axe_pages": count, "axe_violations": len(found)})
-    for violation in found:
+    results.add({"axe_pages": count, "axe_violations": len(all_violations)})
+    for violation in all_violations:
         results.add_failure("axe_violations", violation)
 
 
@@ -187,23 +189,23 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
     def missing(case: str, count: int) -> range:
         return range(results.count(case), count if case in cases else 0)
 
-    def keep(figures: dict[str, float]) -> None:
+    def record_figures(figures: dict[str, float]) -> None:
         results.add(figures)
         print(*(f"{case} {value:.1f}" for case, value in figures.items()), file=sys.stderr, flush=True)
 
     if missing("axe_violations", 1):
-        axe(results)
+        check_accessibility(results)
     if all(case.startswith("axe_") for case in cases):
         return
     with cluster() as (gateway, relay, context):
         for _ in missing("cpu_50_pages", long_runs):
-            keep(load(gateway, context, "no_page"))
+            record_figures(load(gateway, context, "no_page"))
             with status_pages(context, 50):
-                keep(load(gateway, context, "50_pages"))
+                record_figures(load(gateway, context, "50_pages"))
         with status_pages(context) as page:
             for _ in missing("traffic_per_hour", long_runs):
-                keep(traffic(page, relay))
+                record_figures(traffic(page, relay))
             for _ in missing("failover_shown", runs):
-                keep(failover_shown(gateway, page))
+                record_figures(time_failover_display(gateway, page))
             for _ in missing("presses_lost", 1):
-                keep(presses(gateway, page))
+                record_figures(measure_button_presses(gateway, page))

@@ -66,7 +66,7 @@ def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
     active = wait_for_roles(lab, timeout_s=TIMEOUT_S)
     other = lab.other(active)
     _wait(lambda: bool(active.call("status")["readiness"]["ready"]), "the pair is not ready")
-    _wait(lambda: _up(watch) is not None and _mac(active) == _mac_of(watch), "the active has no session")
+    _wait(lambda: _up_time(watch) is not None and _mac(active) == _mac_of(watch), "the active has no session")
     _wait(lambda: bool(other.call("status")["pppoe"]), "the passive's dialler is not set up")
     if way == "request":
         active.call("failover")
@@ -76,8 +76,8 @@ def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
         active.signal_agent(signal.SIGKILL)
     _wait(lambda: other.role() == "active", "the role did not move")
     role_at = time.monotonic()
-    _wait(lambda: _mac_of(watch) == _mac(other) and _up(watch) is not None, "the connection is not back")
-    back_at = _up(watch)
+    _wait(lambda: _mac_of(watch) == _mac(other) and _up_time(watch) is not None, "the connection is not back")
+    back_at = _up_time(watch)
     if way == "power_off":
         lab.faults.power_on(active)
     elif way == "agent_killed":
@@ -89,17 +89,17 @@ def _mac(gateway: Gateway) -> str:
     return gateway.namespace.run("cat", "/sys/class/net/lan1/address").strip()
 
 
-def _last(watch: PPPoEWatch) -> Engagement | None:
+def _last_engagement(watch: PPPoEWatch) -> Engagement | None:
     return watch.engagements[-1] if watch.engagements else None
 
 
 def _mac_of(watch: PPPoEWatch) -> str:
-    last = _last(watch)
+    last = _last_engagement(watch)
     return last.mac if last else ""
 
 
-def _up(watch: PPPoEWatch) -> float | None:
-    last = _last(watch)
+def _up_time(watch: PPPoEWatch) -> float | None:
+    last = _last_engagement(watch)
     return last.up_at if last else None
 
 

@@ -40,7 +40,7 @@ class Results:
         results = cls(bench, units, path)
         if path.exists():
             for line in path.read_text().splitlines():
-                results._take(json.loads(line))
+                results._load_line(json.loads(line))
         return results
 
     def count(self, case: str) -> int:
@@ -49,11 +49,11 @@ class Results:
 
     def add(self, figures: Mapping[str, float]) -> None:
         """Keep what one run gave, by case."""
-        self._keep({"figures": {case: round(value, 3) for case, value in figures.items()}})
+        self._append_line({"figures": {case: round(value, 3) for case, value in figures.items()}})
 
     def add_failure(self, case: str, reason: str) -> None:
         """Keep that a run gave no figure, and why. It shows in the table: a failure is a result, too."""
-        self._keep({"failed": case, "reason": reason})
+        self._append_line({"failed": case, "reason": reason})
 
     def summary(self) -> dict[str, Any]:
         """Return the documented JSON form."""
@@ -86,12 +86,12 @@ class Results:
         ]
         return "\n".join([*lines, *(f"FAILED {failure}" for failure in self.failures)])
 
-    def _keep(self, line: dict[str, Any]) -> None:
+    def _append_line(self, line: dict[str, Any]) -> None:
         with self.path.open("a") as file:
             file.write(json.dumps(line) + "\n")
-        self._take(line)
+        self._load_line(line)
 
-    def _take(self, line: dict[str, Any]) -> None:
+    def _load_line(self, line: dict[str, Any]) -> None:
         if "failed" in line:
             self.failures.append(f"{line['failed']}: {line['reason']}")
         for case, value in line.get("figures", {}).items():

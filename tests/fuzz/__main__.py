@@ -22,7 +22,7 @@ from typing import Any
 import atheris
 
 from .corpus import corpus
-from .mutate import mutated
+from .mutate import mutate_input
 from .targets import NAMES
 from .timing import INPUTS
 
@@ -50,7 +50,7 @@ class _Session:
         self._slowest: list[tuple[float, bytes]] = []
         self._start_mb = _memory_mb()
 
-    def one(self, data: bytes) -> None:
+    def run_input(self, data: bytes) -> None:
         """Hand in an input; a crash is kept, and the run goes on."""
         try:
             took_s = self.runner.run(data)
@@ -58,7 +58,7 @@ class _Session:
                 took_s = min(took_s, self.runner.run(data))  # once may be the machine's doing
                 self._slowest = sorted([*self._slowest, (took_s, data)], reverse=True)[:INPUTS]
         except Exception as error:
-            self._keep(data, error)
+            self._save_crash(data, error)
             self.target.renew()
         now = time.monotonic()
         if now - self._saved_at >= _SAVED_INTERVAL_S or now >= self._until:
@@ -78,7 +78,7 @@ class _Session:
         signal.setitimer(signal.ITIMER_REAL, 0)  # libFuzzer's, which would end that process
         os.execv(sys.executable, [sys.executable, "-m", "tests.fuzz.timing", self.target.name, slowest, self._report])
 
-    def _keep(self, data: bytes, error: Exception) -> None:
+    def _save_crash(self, data: bytes, error: Exception) -> None:
         cause = error.__cause__ or error
         place = ""
         trace = cause.__traceback__
@@ -94,7 +94,7 @@ class _Session:
 
     def save(self) -> None:
         """Write down how far it is."""
-        found: dict[str, Any] = {
+        summary: dict[str, Any] = {
             "target": self.target.name,
             "seconds": round(time.monotonic() - self._began, 1),
             "executions": self.runner.executions,
@@ -103,7 +103,7 @@ class _Session:
             "grown_mb": round(_memory_mb() - self._start_mb, 1),
         }
         part = self._report.with_suffix(".part")
-        part.write_text(json.dumps(found, indent=2) + "\n")
+        part.write_text(json.dumps(summary, indent=2) + "\n")
         part.replace(self._report)
 
 
@@ -123,11 +123,11 @@ def main() -> None:
     seeds = [*corpus(options.target), *target.seeds()]
     for data in seeds:
         (learned / hashlib.sha256(data).hexdigest()[:16]).write_bytes(data)
-    (directory / "words").write_text("".join(f'"{_escaped(word)}"\n' for word in target.words if word))
+    (directory / "words").write_text("".join(f'"{_escape_bytes(word)}"\n' for word in target.words if word))
 
     def mutate(data: bytes, longest: int, seed: int) -> bytes:
         if random.Random(seed).random() < 0.5:
-            return mutated(data, target.words, target.is_json, min(longest, target.longest), seed)
+            return mutate_input(data, target.words, target.is_json, min(longest, target.longest), seed)
         return bytes(atheris.Mutate(data, longest))
 
     arguments = [
@@ -140,11 +140,11 @@ def main() -> None:
         f"-artifact_prefix={directory}/",
         *([f"-seed={options.seed}"] if options.seed else []),
     ]
-    atheris.Setup(arguments, session.one, custom_mutator=mutate, internal_libfuzzer=True)
+    atheris.Setup(arguments, session.run_input, custom_mutator=mutate, internal_libfuzzer=True)
     atheris.Fuzz()
 
 
-def _escaped(word: bytes) -> str:
+def _escape_bytes(word: bytes) -> str:
     return "".join(f"\\x{byte:02x}" for byte in word)
 
 

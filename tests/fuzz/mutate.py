@@ -62,43 +62,43 @@ _MAX_PLACES = 20_000
 _DEEP = (b"[" * 100_000, b'{"a":' * 50_000, b"1" * 5000)
 
 
-def mutated(data: bytes, words: Sequence[bytes], is_json: bool, longest: int, seed: int) -> bytes:
+def mutate_input(data: bytes, words: Sequence[bytes], is_json: bool, longest: int, seed: int) -> bytes:
     """Return an input with one or a few changes."""
     draw = random.Random(seed)
     if is_json and draw.random() < 0.85:
         try:
-            return _mutated_json(data, words, draw, longest)[:longest]
+            return _mutate_json(data, words, draw, longest)[:longest]
         except (ValueError, RecursionError):
             pass
-    return _mutated_bytes(data, words, draw)[:longest]
+    return _mutate_bytes(data, words, draw)[:longest]
 
 
-def _mutated_bytes(data: bytes, words: Sequence[bytes], draw: random.Random) -> bytes:
-    found = bytearray(data)
+def _mutate_bytes(data: bytes, words: Sequence[bytes], draw: random.Random) -> bytes:
+    mutant = bytearray(data)
     for _ in range(draw.choice((1, 1, 2, 4, 8))):
-        at = draw.randrange(len(found) + 1)
+        at = draw.randrange(len(mutant) + 1)
         match draw.randrange(6):
-            case 0 if found:
-                found[at % len(found)] ^= 1 << draw.randrange(8)
-            case 1 if found:
-                found[at % len(found)] = draw.choice((0, 1, 0x7F, 0x80, 0xFF, draw.randrange(256)))
+            case 0 if mutant:
+                mutant[at % len(mutant)] ^= 1 << draw.randrange(8)
+            case 1 if mutant:
+                mutant[at % len(mutant)] = draw.choice((0, 1, 0x7F, 0x80, 0xFF, draw.randrange(256)))
             case 2:
-                del found[at : at + draw.choice((1, 2, 16, 256))]
+                del mutant[at : at + draw.choice((1, 2, 16, 256))]
             case 3:
-                found[at:at] = bytes(draw.randrange(256) for _ in range(draw.choice((1, 4, 32))))
+                mutant[at:at] = bytes(draw.randrange(256) for _ in range(draw.choice((1, 4, 32))))
             case 4 if words:
                 word = draw.choice(words)
-                found[at : at + draw.choice((0, len(word)))] = word
+                mutant[at : at + draw.choice((0, len(word)))] = word
             case _:
-                end = draw.randrange(len(found) + 1)
-                found[at:at] = found[min(at, end) : max(at, end)]
-    return bytes(found)
+                end = draw.randrange(len(mutant) + 1)
+                mutant[at:at] = mutant[min(at, end) : max(at, end)]
+    return bytes(mutant)
 
 
-def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, longest: int) -> bytes:
+def _mutate_json(data: bytes, words: Sequence[bytes], draw: random.Random, longest: int) -> bytes:
     tree = [json.loads(data)]
     for _ in range(draw.choice((1, 1, 1, 2, 3))):
-        places = list(islice(_places(tree), _MAX_PLACES))  # what holds itself many times has millions
+        places = list(islice(_list_places(tree), _MAX_PLACES))  # what holds itself many times has millions
         holder, key = draw.choice(places)
         value = holder[key]
         match draw.randrange(8):
@@ -109,10 +109,10 @@ def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, long
             case 2 if isinstance(value, list) and value:
                 holder[key] = list(islice(cycle(value), min(len(value) * draw.choice((2, 100, 1000)), 3000)))
             case 3:
-                other, there = draw.choice(places)
-                holder[key] = other[there] if other is not holder else value
+                other, other_place = draw.choice(places)
+                holder[key] = other[other_place] if other is not holder else value
             case 4 if isinstance(value, str):
-                holder[key] = _mutated_bytes(value.encode(errors="surrogatepass"), words, draw).decode(errors="replace")
+                holder[key] = _mutate_bytes(value.encode(errors="surrogatepass"), words, draw).decode(errors="replace")
             case 5 if type(value) is int:
                 holder[key] = value + draw.choice((-1, 1, 2**16, 2**32, -(2**32)))
             case 6 if words:
@@ -120,7 +120,7 @@ def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, long
             case _:
                 holder[key] = deepcopy(draw.choice(_INTERESTING))
     try:
-        text = _written(tree[0], longest)
+        text = _serialise(tree[0], longest)
     except (ValueError, RecursionError):  # it was put into itself
         return data
     if draw.random() < 0.01:
@@ -129,7 +129,7 @@ def _mutated_json(data: bytes, words: Sequence[bytes], draw: random.Random, long
     return text
 
 
-def _written(value: Any, longest: int) -> bytes:
+def _serialise(value: Any, longest: int) -> bytes:
     """Write JSON, as far as it is needed: what holds the same long list many times would fill the memory."""
     parts = []
     size = 0
@@ -141,7 +141,7 @@ def _written(value: Any, longest: int) -> bytes:
     return "".join(parts).encode()
 
 
-def _places(value: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
+def _list_places(value: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
     """Yield every place of a tree: what holds it, and its key there."""
     if depth > 20:
         return
@@ -149,4 +149,4 @@ def _places(value: Any, depth: int = 0) -> Iterator[tuple[Any, Any]]:
     for key in list(keys):
         yield value, key
         if isinstance(value[key], (dict, list)):
-            yield from _places(value[key], depth + 1)
+            yield from _list_places(value[key], depth + 1)

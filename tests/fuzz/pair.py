@@ -37,14 +37,14 @@ from tests.unit.replication.fakes import FakeWorker
 from tests.unit.replication.quarantine.test_requests import FakeReplicator
 from tests.unit.replication.test_forming import Database
 
-from .target import Broken
+from .target import InvariantViolated
 
-NEWS = Notice("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
+NOTICE = Notice("event", "1", "took_over", "B", "info", "B is active.", at="2030-05-06T07:08:09+00:00").named()
 #: The tables of the event log.
 EVENTS = ("event", "event_evidence", "event_sentences", "event_users", "sqlite_sequence")
 ADDRESS_OF = {"A": "10.9.0.1", "B": "10.9.0.2"}
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
-_SHOWN = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable": [], "unreadable_count": 0}
+_TREE_SUMMARY = {"digest": "1" * 64, "files": 1, "size": 9, "left_out": 0, "unreadable": [], "unreadable_count": 0}
 
 
 class Replicator(Database):
@@ -60,8 +60,8 @@ class Replicator(Database):
         if verb.startswith("migration_"):
             return {"mode": "in_place", "changed": False, "revision": ""}
         self._quarantine.requests.clear()
-        seen = super().ask(verb) if verb == "look" else {}
-        return {**seen, **self._quarantine.ask(verb, timeout_s, **arguments)}
+        report = super().ask(verb) if verb == "look" else {}
+        return {**report, **self._quarantine.ask(verb, timeout_s, **arguments)}
 
 
 class FakeServicesWorker(FakeWorker):
@@ -77,7 +77,7 @@ class FakeFilesWorker(FakeWorker):
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb == "configure":
             return {"key": KEY, "secret": "5" * 64}
-        return {"trees": {"portal": _SHOWN}, "last": {}} if verb == "look" else {}
+        return {"trees": {"portal": _TREE_SUMMARY}, "last": {}} if verb == "look" else {}
 
 
 class FuzzPair:
@@ -93,18 +93,18 @@ class FuzzPair:
         without_real_links(patch)
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
         patch.setattr("flask_hsmx_cluster.replication.manager.REPLICATION_START_TIMEOUT_S", 0)  # nothing is copied here
-        patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _no_ruleset)
+        patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _refuse_ruleset)
         self._root = self._stack.enter_context(in_memory())
         self._formed = formed
         self._number = 0
-        self._begin()
+        self._start_agents()
         if formed:
             self.world.form()
-            self._share()
-        self._kept = self._root / "kept"
-        self._save()
+            self._share_databases()
+        self._snapshot = self._root / "kept"
+        self._save_snapshot()
 
-    def _begin(self) -> None:
+    def _start_agents(self) -> None:
         self._number += 1
         self.replicators = {name: Replicator(number) for number, name in enumerate("AB")}
         self.place = self._root / str(self._number)
@@ -113,16 +113,16 @@ class FuzzPair:
         for name, gateway in self.world.gateways.items():
             (self.place / name / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
             _add_worker_features(gateway)
-            gateway.agent.get(NotifyManager)._send = _not_sent
+            gateway.agent.get(NotifyManager)._send = _refuse_sending
 
-    def _share(self) -> None:
+    def _share_databases(self) -> None:
         for replicator in self.replicators.values():
             replicator.shared = True
 
-    def _save(self) -> None:
+    def _save_snapshot(self) -> None:
         for gateway in self.world.gateways.values():
             gateway.store.close()
-        shutil.copytree(self.place, self._kept)
+        shutil.copytree(self.place, self._snapshot)
         self.renew()
 
     def renew(self) -> None:
@@ -132,10 +132,10 @@ class FuzzPair:
             gateway.store.close()
         if self._number > 1:
             shutil.rmtree(self.place)
-        shutil.copytree(self._kept, self._root / str(self._number + 1))
-        self._begin()
+        shutil.copytree(self._snapshot, self._root / str(self._number + 1))
+        self._start_agents()
         if self._formed:
-            self._share()
+            self._share_databases()
             self.world.a.heartbeat.role = "active"
             self.world.b.heartbeat.role = "passive"
         self._changes = ("", -1)
@@ -148,14 +148,14 @@ class FuzzPair:
 
     # -- what must not change -----------------------------------------------------------------------------------
 
-    def stored(self, *but: str, gateway: str = "A") -> Hashable:
+    def stored(self, *excluded: str, gateway: str = "A") -> Hashable:
         """Return what a gateway has stored, without some tables."""
         connection: Any = self.world.gateways[gateway].store.file._engine.raw_connection().driver_connection
         if (gateway, connection.total_changes) != self._changes:
             names = [name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")]
             self._dump = {name: tuple(connection.execute(f"SELECT * FROM {name}")) for name in names}
             self._changes = gateway, connection.total_changes
-        return tuple((name, rows) for name, rows in self._dump.items() if name not in but)
+        return tuple((name, rows) for name, rows in self._dump.items() if name not in excluded)
 
     # -- what the attacker does -----------------------------------------------------------------------------------
 
@@ -179,7 +179,7 @@ class FuzzPair:
         answer = self.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])["message"]
         return json.loads(open_answer(base64.b64decode(answer), request))
 
-    def sealed_answer(self, request: bytes, answer: bytes) -> bytes:
+    def seal_answer_of_b(self, request: bytes, answer: bytes) -> bytes:
         """Return an answer of B to a request of A."""
         rpc = self.world.b.agent.rpc
         receiver = rpc._receiver_of(self.ids[1])
@@ -191,61 +191,64 @@ class FuzzPair:
         if b'"signature"' not in payload:
             return payload
         try:
-            return json.dumps(self._signed(json.loads(payload))).encode()
+            return json.dumps(self._sign_revisions(json.loads(payload))).encode()
         except (ValueError, RecursionError):
             return payload
 
-    def _signed(self, data: Any) -> Any:
+    def _sign_revisions(self, data: Any) -> Any:
         if isinstance(data, dict):
-            found = {key: self._signed(value) for key, value in data.items()}
-            if "signature" in found and "settings" in found:
+            message = {key: self._sign_revisions(value) for key, value in data.items()}
+            if "signature" in message and "settings" in message:
                 try:
-                    return Revision.from_dict(found).signed(self.world.b.store.keys()[0]).to_dict()
+                    return Revision.from_dict(message).signed(self.world.b.store.keys()[0]).to_dict()
                 except ClusterError:
-                    return found
-            return found
-        return [self._signed(one) for one in data] if isinstance(data, list) else data
+                    return message
+            return message
+        return [self._sign_revisions(item) for item in data] if isinstance(data, list) else data
 
     # -- what differs from run to run -------------------------------------------------------------------------------
 
-    def generic(self, payload: bytes) -> bytes:
+    def with_placeholders(self, payload: bytes) -> bytes:
         """Return a message as it is kept: with names in place of ids and digests."""
-        for name, value in self._names().items():
+        for name, value in self._placeholders().items():
             payload = payload.replace(value, name)
         return payload
 
-    def specific(self, payload: bytes) -> bytes:
+    def without_placeholders(self, payload: bytes) -> bytes:
         """Return a message as it is sent."""
-        for name, value in self._names().items() if b"@" in payload else ():
+        for name, value in self._placeholders().items() if b"@" in payload else ():
             payload = payload.replace(name, value)
         return payload
 
-    def _names(self) -> dict[bytes, bytes]:
+    def _placeholders(self) -> dict[bytes, bytes]:
         revision_state = self.world.a.store.revision_state()
         (own, other) = self.ids
-        found = {b"@A": own, b"@B": other}
+        placeholders = {b"@A": own, b"@B": other}
         if revision_state is not None:
-            found |= {b"@HEAD": revision_state.applied.digest, b"@CLUSTER": revision_state.applied.settings.cluster_id}
+            placeholders |= {
+                b"@HEAD": revision_state.applied.digest,
+                b"@CLUSTER": revision_state.applied.settings.cluster_id,
+            }
             if revision_state.prepared is not None:
-                found[b"@PREPARED"] = revision_state.prepared.digest
-        return {name: value.encode() for name, value in found.items()}
+                placeholders[b"@PREPARED"] = revision_state.prepared.digest
+        return {name: value.encode() for name, value in placeholders.items()}
 
     def check_bounds(self) -> None:
-        """Raise :class:`Broken` if gateway A remembers more of what it was told than it should."""
+        """Raise :class:`InvariantViolated` if gateway A stores more of the peer's data than its limits allow."""
         agent = self.world.a.agent
         rpc = agent.rpc
         notifier = agent.get(NotifyManager)
         revision_state = agent.cluster.revision_state()
-        for what, size, most in (
+        for what, size, limit in (
             ("incarnations", len(rpc._incarnations), 1),
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
             ("news", len(notifier._received_ids), MAX_RECEIVED_IDS),
             ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED_ALARMS),
             ("sessions", len(agent.get(PPPoEManager)._peer_sessions), MAX_CONNECTIONS),
-            ("forebears", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
+            ("ancestors", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
         ):
-            if size > most:
-                raise Broken(f"{size} {what} of the other gateway are remembered, {most} should be")
+            if size > limit:
+                raise InvariantViolated(f"{size} {what} of the other gateway are remembered, {limit} should be")
 
 
 def _add_worker_features(gateway: Gateway) -> None:
@@ -264,28 +267,28 @@ def _add_worker_features(gateway: Gateway) -> None:
     agent.add(PPPoEManager(cluster, config, store, rpc, services))
 
 
-def conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
+def record_conversation(pair: FuzzPair) -> list[tuple[str, Any]]:
     """Return real requests and answers of B's agent to A's, in the clear: each as its verb and the whole message."""
-    found: list[tuple[str, Any]] = []
+    messages: list[tuple[str, Any]] = []
     rpc = pair.world.b.agent.rpc
     send_sealed = rpc._send_sealed
 
     def listen(target: Any, payload: bytes, timeout_s: float, repeatable: bool) -> bytes:
         answer = send_sealed(target, payload, timeout_s, repeatable)
-        found.append((json.loads(payload)["verb"], json.loads(payload)))
-        found.append(("", json.loads(answer)))
+        messages.append((json.loads(payload)["verb"], json.loads(payload)))
+        messages.append(("", json.loads(answer)))
         return answer
 
     with mock.patch.object(rpc, "_send_sealed", listen):
-        for job in _jobs(pair.world.b):
+        for job in _list_calls(pair.world.b):
             try:
                 job()
             except ClusterError:
                 continue
-    return found
+    return messages
 
 
-def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
+def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
     service, agent = gateway.service, gateway.agent
     revisions = agent.get(SettingsSync)
     own = agent.cluster.node_id
@@ -295,9 +298,9 @@ def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
         return agent.rpc.send(agent.rpc.handlers.read(verb, arguments))
 
     def edit(**how: Any) -> None:
-        held = service.settings()
-        held["settings"]["advanced"]["heartbeat_ms"] += 50
-        service.propose(held["settings"], held["revision"], **how)
+        current = service.settings()
+        current["settings"]["advanced"]["heartbeat_ms"] += 50
+        service.propose(current["settings"], current["revision"], **how)
 
     def sync() -> None:
         revisions._peer_differs = True
@@ -308,7 +311,7 @@ def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
         edit,
         sync,
         lambda: service.firewall([]),
-        lambda: agent.get(FirewallManager).preflight(_Report()),  # type: ignore[arg-type]
+        lambda: agent.get(FirewallManager).preflight(_DiscardingReport()),  # type: ignore[arg-type]
         service.renewal_look,
         lambda: service.renewal_begin("certificate"),
         service.renewal_end,
@@ -316,8 +319,8 @@ def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask(
             "news",
             alarms=[{"key": "path", "severity": "warning", "text": "No heartbeats", "remedy": ""}],
-            events=[NEWS.as_dict()],
-            waiting={"noc": [NEWS.as_dict()]},
+            events=[NOTICE.as_dict()],
+            waiting={"noc": [NOTICE.as_dict()]},
         ),
         lambda: ask("files_facts", facts={"key": KEY, "host_key": KEY, "secret": "5" * 64}),
         lambda: ask("files_state", trees={"portal": "1" * 64}),
@@ -384,18 +387,18 @@ def _jobs(gateway: Gateway) -> list[Callable[[], object]]:
     ]
 
 
-class _Report:
-    """Takes findings and forgets them."""
+class _DiscardingReport:
+    """A preflight report that discards its findings."""
 
     checked: dict[str, bool] = {}
 
-    def add(self, _key: str, found: Any) -> None:
-        list(found)
+    def add(self, _key: str, findings: Any) -> None:
+        list(findings)
 
 
-def _no_ruleset() -> list[Any]:
+def _refuse_ruleset() -> list[Any]:
     raise NetworkError("The packet rules cannot be read here.")
 
 
-def _not_sent(_target: Any, _message: Any) -> Any:
+def _refuse_sending(_target: Any, _message: Any) -> Any:
     raise RequestRefused("Nothing is sent here.")

@@ -19,25 +19,25 @@ from typing import Any, ClassVar
 MAX_S = 2.0
 
 
-class Broken(AssertionError):
-    """A promise was not kept."""
+class InvariantViolated(AssertionError):
+    """The product has violated an invariant."""
 
 
 class Target(ABC):
-    """One way in.
+    """An interface of the product that receives fuzzed input.
 
     :cvar name: as in the bench's cases.
     :cvar longest: bytes of an input.
     :cvar words: what a mutated input is likely to need.
     :cvar is_json: inputs are JSON, mutated as a tree too.
-    :cvar most_s: one input may take so long, s of processor time.
+    :cvar max_time_s: one input may take so long, s of processor time.
     """
 
     name: ClassVar[str]
     longest: ClassVar[int] = 4096
     words: ClassVar[Sequence[bytes]] = ()
     is_json: ClassVar[bool] = False
-    most_s: ClassVar[float] = MAX_S
+    max_time_s: ClassVar[float] = MAX_S
 
     #: Processor time that the last input took in the product, s, where :meth:`take` does more than hand it in.
     handled_s: float | None = None
@@ -48,24 +48,24 @@ class Target(ABC):
 
     @abstractmethod
     def take(self, data: bytes) -> bool:
-        """Hand in an input; tell whether it was taken. Whatever this raises is a crash."""
+        """Feed an input, and return whether it was accepted. Any exception counts as a crash."""
 
     def state(self) -> Hashable:
         """Return what a refused input must leave as it was."""
         return None
 
     def check_bounds(self) -> None:  # noqa: B027 most have nothing to add
-        """Raise :class:`Broken` if anything has grown beyond its bound."""
+        """Raise :class:`InvariantViolated` if anything has grown beyond its bound."""
 
     def renew(self) -> None:  # noqa: B027
         """Start from the beginning, after an input that was taken and changed something."""
 
     def close(self) -> None:  # noqa: B027
-        """Let go of what it holds."""
+        """Release the target's resources."""
 
 
-class _Apologies(logging.Handler):
-    """Finds the exceptions that the product caught where it expected none."""
+class _LoggedExceptions(logging.Handler):
+    """Records unexpected exceptions that the product has caught and logged."""
 
     def __init__(self) -> None:
         super().__init__(logging.ERROR)
@@ -78,16 +78,16 @@ class _Apologies(logging.Handler):
 
 @dataclass
 class Runner:
-    """Hands inputs to a target and holds it to its promises; counts."""
+    """Feeds inputs to a target, checks the invariants and counts the executions."""
 
     target: Target
     executions: int = 0
     taken: int = 0
-    _apologies: _Apologies = field(default_factory=_Apologies)
+    _logged_exceptions: _LoggedExceptions = field(default_factory=_LoggedExceptions)
 
     def __post_init__(self) -> None:
         self._log = logging.getLogger("flask_hsmx_cluster")
-        self._log.addHandler(self._apologies)
+        self._log.addHandler(self._logged_exceptions)
         self._propagated = self._log.propagate
         self._log.propagate = False
         self._level = self._log.level
@@ -96,30 +96,34 @@ class Runner:
     def run(self, data: bytes) -> float:
         """Hand in one input, and return how long it took, s of processor time.
 
-        :raises Broken: a promise was not kept.
+        :raises InvariantViolated: the product has violated an invariant.
         """
         target = self.target
-        self._apologies.last = None
+        self._logged_exceptions.last = None
         before = target.state()
         began = time.thread_time()
         taken = target.take(data)
         took_s = time.thread_time() - began if target.handled_s is None else target.handled_s
         self.executions += 1
         self.taken += taken
-        if self._apologies.last is not None:
-            raise Broken(f"{target.name}: an untyped error was caught and apologised for") from self._apologies.last
-        if took_s > target.most_s:
-            raise Broken(f"{target.name}: one input of {len(data)} bytes took {took_s:.2f} s of processor time")
+        if self._logged_exceptions.last is not None:
+            raise InvariantViolated(
+                f"{target.name}: an untyped error was caught and logged"
+            ) from self._logged_exceptions.last
+        if took_s > target.max_time_s:
+            raise InvariantViolated(
+                f"{target.name}: one input of {len(data)} bytes took {took_s:.2f} s of processor time"
+            )
         target.check_bounds()
         if target.state() != before:
             if not taken:
-                raise Broken(f"{target.name}: something that was refused has changed something")
+                raise InvariantViolated(f"{target.name}: something that was refused has changed something")
             target.renew()
         return took_s
 
     def close(self) -> None:
-        """Let go of the target."""
-        self._log.removeHandler(self._apologies)
+        """Close the target and restore the logger."""
+        self._log.removeHandler(self._logged_exceptions)
         self._log.propagate = self._propagated
         self._log.setLevel(self._level)
         self.target.close()

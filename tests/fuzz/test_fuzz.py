@@ -17,13 +17,13 @@ import pytest
 
 from . import targets
 from .corpus import corpus
-from .mutate import _written, mutated
-from .target import MAX_S, Broken, Runner, Target
+from .mutate import _serialise, mutate_input
+from .target import MAX_S, InvariantViolated, Runner, Target
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 #: Inputs of each target beside its seeds and the kept ones.
 INPUTS = {"pairing_answer": 3, "peer_answer": 20, "peer_request": 30, "control_line": 40, "settings": 20}
-USUALLY = 150
+DEFAULT_INPUTS = 150
 
 
 @pytest.mark.parametrize("name", targets.NAMES)
@@ -33,9 +33,9 @@ def test_hostile_input_is_refused_with_typed_errors_and_changes_nothing(name: st
         seeds = [*corpus(name), *runner.target.seeds()]
         for data in seeds:
             runner.run(data)
-        for number in range(INPUTS.get(name, USUALLY)):
+        for number in range(INPUTS.get(name, DEFAULT_INPUTS)):
             seed = random.Random(f"{name} {number}").choice(seeds)
-            runner.run(mutated(seed, runner.target.words, runner.target.is_json, runner.target.longest, number))
+            runner.run(mutate_input(seed, runner.target.words, runner.target.is_json, runner.target.longest, number))
         assert runner.executions > len(seeds)
     finally:
         runner.close()
@@ -45,7 +45,7 @@ class _Faulty(Target):
     """Keeps no promise, each with another input."""
 
     name = "faulty"
-    most_s = 0.05
+    max_time_s = 0.05
 
     def __init__(self) -> None:
         self._changed = 0
@@ -65,7 +65,7 @@ class _Faulty(Target):
             case b"change":
                 self._changed += 1
             case b"slow":
-                end = time.thread_time() + 2 * self.most_s
+                end = time.thread_time() + 2 * self.max_time_s
                 while time.thread_time() < end:
                     sum(range(1000))
         return False
@@ -86,14 +86,14 @@ def test_an_unexpected_failure_is_detected_without_a_log_entry(monkeypatch: pyte
     monkeypatch.setattr(logging.getLogger(), "level", logging.CRITICAL)
     logging.getLogger("flask_hsmx_cluster").manager._clear_cache()  # type: ignore[attr-defined]
     runner = Runner(_Faulty())
-    with pytest.raises(Broken):
+    with pytest.raises(InvariantViolated):
         runner.run(b"apologise")
     runner.close()
 
 
 @pytest.mark.parametrize("data", [b"raise", b"apologise", b"change", b"slow"])
 def test_a_broken_fuzz_invariant_is_detected(faulty: Runner, data: bytes) -> None:
-    with pytest.raises((Broken, KeyError)):
+    with pytest.raises((InvariantViolated, KeyError)):
         faulty.run(data)
     faulty.run(b"harmless")
 
@@ -121,28 +121,28 @@ def test_the_engine_runs(name: str, tmp_path: Path) -> None:
         text=True,
     )
     assert done.returncode == 0, done.stderr[-2000:]
-    told = json.loads(report.read_text())
-    assert told["executions"] > 0
-    assert told["crashes"] == {}
-    assert 0 < told["longest_ms"] < 1000 * MAX_S
+    summary = json.loads(report.read_text())
+    assert summary["executions"] > 0
+    assert summary["crashes"] == {}
+    assert 0 < summary["longest_ms"] < 1000 * MAX_S
 
 
 def test_serialising_a_repeated_long_list_stops_at_the_size_limit() -> None:
     row: list[object] = ["10.0.0.9"] * 3000
-    assert len(_written([[row] * 3000] * 3000, 1000)) < 2000
+    assert len(_serialise([[row] * 3000] * 3000, 1000)) < 2000
 
 
 def test_the_same_seed_makes_the_same_input() -> None:
     message = b'{"verb": "hello", "arguments": {"a": [1, "x"]}}'
-    found = [mutated(message, (b"word",), True, 4096, seed) for seed in range(200)]
-    assert found == [mutated(message, (b"word",), True, 4096, seed) for seed in range(200)]
-    assert len(set(found)) > 100
+    mutants = [mutate_input(message, (b"word",), True, 4096, seed) for seed in range(200)]
+    assert mutants == [mutate_input(message, (b"word",), True, 4096, seed) for seed in range(200)]
+    assert len(set(mutants)) > 100
 
 
 def test_mutating_a_long_list_stays_within_the_size_limit() -> None:
     message = json.dumps([0] * 20_000).encode()
     tracemalloc.start()
-    mutated(message, (), True, 65_536, seed=1888)  # which does just that
+    mutate_input(message, (), True, 65_536, seed=1888)  # which does just that
     _, most = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert most < 20 * 2**20

@@ -27,9 +27,9 @@ def main(name: str, slowest: Path, report: Path) -> None:
     took = [(median(runner.run(path.read_bytes()) for _ in range(TIMES)), path) for path in slowest.iterdir()]
     runner.close()
     longest_s, path = max(took)
-    found = json.loads(report.read_text())
-    found |= {"longest_ms": round(1000 * longest_s, 3), "longest_bytes": path.stat().st_size}
-    report.write_text(json.dumps(found, indent=2) + "\n")
+    result = json.loads(report.read_text())
+    result |= {"longest_ms": round(1000 * longest_s, 3), "longest_bytes": path.stat().st_size}
+    report.write_text(json.dumps(result, indent=2) + "\n")
 
 
 if __name__ == "__main__":

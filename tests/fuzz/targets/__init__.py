@@ -1,4 +1,4 @@
-"""One module for each way in; its class ``Fuzzed`` is the target."""
+"""One module for each fuzzed interface; its class ``FuzzTarget`` is the target."""
 
 from __future__ import annotations
 
@@ -32,5 +32,5 @@ NAMES = (
 
 def load(name: str) -> Target:
     """Return a target, ready."""
-    target: Target = import_module(f"{__name__}.{name}").Fuzzed()
+    target: Target = import_module(f"{__name__}.{name}").FuzzTarget()
     return target

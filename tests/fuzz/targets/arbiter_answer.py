@@ -20,10 +20,10 @@ from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.rpc.worker_api import AcquireGrant
 from tests.unit.arbiter.test_arbiter import HEADER, ok
 
-from ..target import Broken, Target, line
-from .server import Connection, reached
+from ..target import InvariantViolated, Target, line
+from .server import Connection, patch_connections
 
-_STATED = ArbiterConfig(("https://10.0.0.7:2379", "https://10.0.0.8:2379"), "", "", "")
+_CONFIG = ArbiterConfig(("https://10.0.0.7:2379", "https://10.0.0.8:2379"), "", "", "")
 _REQUEST = AcquireGrant(turn=1, key="/hsmx-cluster/1", owner="aa", ttl_s=6)
 _LEASE = {"ID": "7000", "TTL": "6"}
 _OURS: dict[str, Any] = {"succeeded": True, "responses": [{"response_range": {"kvs": [{"lease": "7000"}]}}]}
@@ -31,24 +31,24 @@ _TAKEN = {"responses": [{"response_txn": {"succeeded": True, "responses": [{"res
 _THEIRS = {"responses": [{"response_txn": {"responses": [{"response_txn": {"responses": _OURS["responses"]}}]}}]}
 
 
-class _Plain(Connection):
-    """Nothing is said before there is TLS."""
+class _PlaintextConnection(Connection):
+    """The connection before the TLS handshake. Sending on it is a violation."""
 
     def sendall(self, _data: bytes) -> None:
-        raise Broken("a question goes out in the clear")
+        raise InvariantViolated("a question goes out in the clear")
 
 
-class _Line:
-    """Takes what the agent is told."""
+class _RecordingSocket:
+    """Records the worker's messages to the agent."""
 
     def __init__(self) -> None:
-        self.told: list[dict[str, Any]] = []
+        self.messages: list[dict[str, Any]] = []
 
     def write(self, message: dict[str, Any]) -> None:
-        self.told.append(message)
+        self.messages.append(message)
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "arbiter_answer"
     longest = 2 * MAX_ANSWER
     is_json = True
@@ -77,7 +77,7 @@ class Fuzzed(Target):
         rest = [_OURS, HEADER, HEADER]
         last = ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
         return [
-            *(line([_LEASE, held, {"result": _LEASE}, *rest]) for held in (_TAKEN, _THEIRS)),
+            *(line([_LEASE, transaction, {"result": _LEASE}, *rest]) for transaction in (_TAKEN, _THEIRS)),
             line([_LEASE, _OURS, {"result": {}}, _LEASE, *rest]),
             ok({**_LEASE, **_OURS, **HEADER, "result": _LEASE}),
             last,
@@ -87,22 +87,25 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         answers = _answers(data)
-        self._told = _Line()
-        process = ArbiterWorker(self._told, self._told)  # type: ignore[arg-type]
-        self._etcd = process._etcd = Etcd(_STATED)
+        self._agent_socket = _RecordingSocket()
+        process = ArbiterWorker(self._agent_socket, self._agent_socket)  # type: ignore[arg-type]
+        self._etcd = process._etcd = Etcd(_CONFIG)
         trusting: Any = SimpleNamespace(wrap_socket=lambda _plain, server_hostname: Connection(answers))
         self._etcd.context = lambda: trusting  # type: ignore[method-assign]
         # What ends a wait needs a real socket, and a thread for each question.
-        with reached(_Plain(answers)), mock.patch.object(etcd, "_limit_time", lambda *_: nullcontext()):
+        with (
+            patch_connections(_PlaintextConnection(answers)),
+            mock.patch.object(etcd, "_limit_time", lambda *_: nullcontext()),
+        ):
             process.acquire_grant(_REQUEST)
             process.acquire_grant(_REQUEST)
             process._report_reachability(process._probe_etcd)
             process.release_grant()
-        return any(one.get("word") in ("granted", "denied") for one in self._told.told)
+        return any(message.get("word") in ("granted", "denied") for message in self._agent_socket.messages)
 
     def check_bounds(self) -> None:
-        if len(self._etcd._lease) > 20 or any(len(line(one)) > 4096 for one in self._told.told):
-            raise Broken("an answer is kept, or handed on, at any length")
+        if len(self._etcd._lease) > 20 or any(len(line(message)) > 4096 for message in self._agent_socket.messages):
+            raise InvariantViolated("an answer is kept, or handed on, at any length")
 
 
 def _answers(data: bytes) -> Iterator[bytes]:

@@ -14,7 +14,7 @@ from tests.unit.renewal.test_probe import make
 from ..target import Target
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "certificate"
     longest = 16 * 1024
     words = (b"\6\3\x55\x1d\x11", b"\6\3\x55\4\3", b"\x17\x0d", b"\x18\x0f", b"\x30\x82", b"\x82", b"\x87\4")
@@ -25,8 +25,8 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         try:
-            found = parse(data)
+            certificate = parse(data)
         except CertificateUnavailable:
             return False
-        Certificate.from_dict(found.as_dict())
+        Certificate.from_dict(certificate.as_dict())
         return True

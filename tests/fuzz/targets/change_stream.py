@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from flask_hsmx_cluster.replication.postgres.pgoutput import Decoder, MalformedMessage, Relation
 
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 
 def _messages(data: bytes) -> Iterator[bytes]:
@@ -20,10 +20,10 @@ def _messages(data: bytes) -> Iterator[bytes]:
 
 
 def _course(*messages: bytes) -> bytes:
-    return b"".join(len(one).to_bytes(2, "big") + one for one in messages)
+    return b"".join(len(message).to_bytes(2, "big") + message for message in messages)
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "change_stream"
     longest = 4096
     words = (b"R", b"I", b"U", b"D", b"T", b"N", b"K", b"O", b"t\0\0\0", b"\xff\xff\xff\xff", b"\0\0\0\7")
@@ -54,6 +54,6 @@ class Fuzzed(Target):
                     taken = True
                 except MalformedMessage:
                     if decoder._relations != before:
-                        raise Broken("a message that makes no sense has described a table") from None
+                        raise InvariantViolated("a message that makes no sense has described a table") from None
                 self.handled_s = max(self.handled_s, time.thread_time() - began)
         return taken

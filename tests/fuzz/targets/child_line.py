@@ -9,7 +9,7 @@ from flask_hsmx_cluster.core.rpc.worker_process import WorkerProcess
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
 
-from ..target import Broken, Target, line
+from ..target import InvariantViolated, Target, line
 from .heartbeats import Heartbeats, Socket
 
 
@@ -20,15 +20,15 @@ class _FastSocket(Socket):
         return -1
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "child_line"
     longest = 64 * 1024
     is_json = True
     words = (b"event", b"verb", b"ok", b"result", b"error", b"promote", b"renew", b"yield", b"set_synchronous", b"\n")
 
     def __init__(self) -> None:
-        self._of = Heartbeats()
-        self._of.greet()
+        self._system = Heartbeats()
+        self._system.greet()
         self._events: list[tuple[object, ...]] = []
         self._links: list[WorkerProcess] = [
             object.__new__(kind) for kind in (ReplicatorProcess, ServicesProcess, ArbiterProcess)
@@ -37,15 +37,15 @@ class Fuzzed(Target):
             WorkerProcess.__init__(link)
         self._clients: tuple[DatabaseClient | ServicesClient | ArbiterClient, ...] = (
             DatabaseClient(self._links[0], True),  # type: ignore[arg-type]
-            ServicesClient(self._links[1], lambda *told: self._events.append(told)),  # type: ignore[arg-type]
-            ArbiterClient(self._links[2], required=True),  # type: ignore[arg-type]
+            ServicesClient(self._links[1], lambda *logged: self._events.append(logged)),
+            ArbiterClient(self._links[2], required=True),
         )
 
     def seeds(self) -> list[bytes]:
         error = {"code": "refused", "message": "m", "remedy": "r"}
         return [
-            line(one)
-            for one in (
+            line(message)
+            for message in (
                 {"event": "follower", "streaming": True, "caught_up": True},
                 {"id": 1, "verb": "promote", "term": 0, "ok": True, "result": {}},
                 {"id": 1, "verb": "is_synchronous", "term": 0, "ok": True, "result": {"synchronous": True}},
@@ -62,15 +62,15 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         self._events.clear()
-        with self._of.clock():
+        with self._system.clock():
             for link, client in zip(self._links, self._clients, strict=True):
                 fast_socket = _FastSocket()
                 fast_socket.waiting = [data + b"\n"]
                 link._fast, link._lines = fast_socket, b""  # type: ignore[assignment]
                 for event in client.receive() or ():
-                    self._of.runtime.dispatch(event)
+                    self._system.runtime.dispatch(event)
                 if len(link._lines) > LONGEST_LINE:
-                    raise Broken("a line without end fills the memory")
-            self._of.now += 0.01
-            self._of.runtime.turn()
+                    raise InvariantViolated("a line without end fills the memory")
+            self._system.now += 0.01
+            self._system.runtime.turn()
         return True

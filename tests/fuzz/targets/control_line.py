@@ -15,7 +15,7 @@ from flask_hsmx_cluster.interfaces.manager import InterfaceManager
 from tests.unit.gateways import ENDS_OF_B
 
 from ..pair import EVENTS, FuzzPair
-from ..target import Broken, Target, line
+from ..target import InvariantViolated, Target, line
 
 _SAMPLES: dict[str, Any] = {
     "limit": 10,
@@ -73,55 +73,57 @@ _SAMPLES: dict[str, Any] = {
 }
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "control_line"
     longest = 256 * 1024
     is_json = True
     words = (b"verb", b"arguments", b"@A", b"@B", *(verb.encode() for verb in VERBS))
 
     def __init__(self) -> None:
-        self._of = FuzzPair()
+        self._system = FuzzPair()
         self._attach()
 
     def _attach(self) -> None:
-        agent = self._of.world.a.agent
+        agent = self._system.world.a.agent
         self._server = ControlServer(agent.config, agent.control)
         # What answers or does not is another target's business, and waiting for it costs executions.
         agent.get(InterfaceManager).watch = lambda: ""  # type: ignore[method-assign]
-        facts = self._of.world.a.store.peer()
-        assert isinstance(facts, PeerInfo)
+        peer_info = self._system.world.a.store.peer()
+        assert isinstance(peer_info, PeerInfo)
 
     def seeds(self) -> list[bytes]:
-        settings = self._of.world.a.service.settings()["settings"]
+        settings = self._system.world.a.service.settings()["settings"]
         samples = {**_SAMPLES, "settings": {**settings, "advanced": {**settings["advanced"], "heartbeat_ms": 200}}}
         return [
-            self._of.generic(line({"verb": verb.name, "arguments": {name: samples[name] for name in verb.arguments}}))
+            self._system.with_placeholders(
+                line({"verb": verb.name, "arguments": {name: samples[name] for name in verb.arguments}})
+            )
             for verb in VERBS.values()
         ]
 
     def take(self, data: bytes) -> bool:
         try:
-            verb, arguments, _user = control_server._parse(self._of.specific(data))
-            answer = self._server._dispatch(self._of.world.a.agent.control.read(verb, arguments))
+            verb, arguments, _user = control_server._parse(self._system.without_placeholders(data))
+            answer = self._server._dispatch(self._system.world.a.agent.control.read(verb, arguments))
         except ClusterError as error:
             answer = error.as_dict()
             taken = False
         else:
             taken = True
         if len(json.dumps(answer)) > MAX_LINE:
-            raise Broken("the answer does not fit into a line")
+            raise InvariantViolated("the answer does not fit into a line")
         return taken
 
     def state(self) -> Hashable:
         # A change that the other gateway refuses is prepared and dropped, and what was drawn meanwhile is recorded.
-        return self._of.stored("peer", *EVENTS, "pairing")
+        return self._system.stored("peer", *EVENTS, "pairing")
 
     def check_bounds(self) -> None:
-        self._of.check_bounds()
+        self._system.check_bounds()
 
     def renew(self) -> None:
-        self._of.renew()
+        self._system.renew()
         self._attach()
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

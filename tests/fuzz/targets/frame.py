@@ -10,8 +10,8 @@ from flask_hsmx_cluster.core.heartbeat.datagram import Codec
 from flask_hsmx_cluster.core.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
 from tests.unit.heartbeat.test_runtime import PEER_MAC
 
-from ..target import Broken, Target
-from .heartbeats import BEAT, KEY, TAGS, Heartbeats, _Counting
+from ..target import InvariantViolated, Target
+from .heartbeats import BEAT, KEY, TAGS, Heartbeats, _SequentialChallenges
 
 _STRANGER = b"\2\0\0\0\0\x77"
 
@@ -27,19 +27,19 @@ def advertisement(mac: bytes, address: str) -> bytes:
     return b"\x33\x33\0\0\0\1" + mac + b"\x86\xdd" + ipv6 + b"\x88\0\0\0\x20\0\0\0" + target
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "frame"
     longest = 1514
     words = (b"\x08\x06\x00\x01\x08\x00\x06\x04", b"\x86\xdd", b"\x88\xb5", PEER_MAC, ip_address("10.0.0.100").packed)
 
     def __init__(self) -> None:
-        self._of = Heartbeats()
-        self._of.greet()
-        self._clock = self._of.clock()
+        self._system = Heartbeats()
+        self._system.greet()
+        self._clock = self._system.clock()
         self._clock.__enter__()
 
     def seeds(self) -> list[bytes]:
-        beat = Codec(b"c" * 8, b"\xbb" * 16, b"\xaa" * 16, {1: KEY}, 1, b"before-B", _Counting())
+        beat = Codec(b"c" * 8, b"\xbb" * 16, b"\xaa" * 16, {1: KEY}, 1, b"before-B", _SequentialChallenges())
         payload = beat.encode(BEAT, TAGS["ethernet"], 1.0)
         return [
             arp(_STRANGER, "10.0.0.100"),
@@ -51,22 +51,22 @@ class Fuzzed(Target):
         ]
 
     def take(self, data: bytes) -> bool:
-        self._of.now += 0.001
-        self._of.hear_frame(data)
-        self._of.runtime.turn()
+        self._system.now += 0.001
+        self._system.receive_frame(data)
+        self._system.runtime.turn()
         return isinstance(parse(data), AddressClaim | OtherFrame)
 
     def state(self) -> Hashable:
-        runtime = self._of.runtime
-        port = self._of.core.ports["lan0"]
-        return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._of.core.role
+        runtime = self._system.runtime
+        port = self._system.core.ports["lan0"]
+        return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._system.core.role
 
     def check_bounds(self) -> None:
         if (
-            len(self._of.runtime._seen) > 257
-            or len(self._of.core.ports["lan0"].neighbours) > 2 * evidence.MAX_NEIGHBOURS
+            len(self._system.runtime._seen) > 257
+            or len(self._system.core.ports["lan0"].neighbours) > 2 * evidence.MAX_NEIGHBOURS
         ):
-            raise Broken("strangers fill the memory")
+            raise InvariantViolated("strangers fill the memory")
 
     def close(self) -> None:
         self._clock.__exit__(None, None, None)

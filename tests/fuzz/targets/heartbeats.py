@@ -32,7 +32,7 @@ BEAT = Heartbeat(
 )
 
 
-class _Counting(Challenges):
+class _SequentialChallenges(Challenges):
     """Draws the same challenges in each run: an input must do the same again."""
 
     def __init__(self) -> None:
@@ -71,8 +71,8 @@ class Heartbeats:
         self.now = 1000.0
         self.core = core_at(self.now)
         self.runtime: NodeRuntime = runtime_of(self.core, frozenset({"10.0.0.254"}))
-        self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
-        self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
+        self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _SequentialChallenges())
+        self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _SequentialChallenges())
         self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
         self.udp_socket = Socket()
         self.wire_socket = Socket()
@@ -119,7 +119,7 @@ class Heartbeats:
         self.runtime.receive_udp(self.udp)
         return self.codec.counters["received"] > before
 
-    def hear_frame(self, data: bytes) -> None:
+    def receive_frame(self, data: bytes) -> None:
         """Hand in a frame that came in on the port."""
         self.wire_socket.waiting.append(data)
         self.runtime.receive_frames(self.port)

@@ -9,8 +9,8 @@ from flask_hsmx_cluster.notify import mail, webhook
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed, PartlyDelivered
 from tests.unit.notify.test_delivery import MESSAGE
 
-from ..target import Broken, Target
-from .server import Connection, reached
+from ..target import InvariantViolated, Target
+from .server import Connection, patch_connections
 
 _MAIL = Told("night", "mail", "10.0.0.7:25", "user", "password", "none", "gateway@example.com", ("night@example.com",))
 _HOOK = Told("noc", "webhook", "http://10.0.0.7/", password="key")
@@ -18,7 +18,7 @@ _HOOK = Told("noc", "webhook", "http://10.0.0.7/", password="key")
 MAX_SHOWN = 1000
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "notify_answer"
     longest = 16 * 1024
     words = (
@@ -55,13 +55,13 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         taken = False
-        with reached(Connection(repeat(data))):
+        with patch_connections(Connection(repeat(data))):
             for send, target in ((mail.send, _MAIL), (webhook.send, _HOOK)):
                 try:
-                    told = send(target, MESSAGE)
+                    outcome = send(target, MESSAGE)
                     taken = True
                 except (DeliveryFailed, PartlyDelivered) as error:
-                    told = f"{error.message} {error.remedy}"
-                if len(told) > MAX_SHOWN:
-                    raise Broken("an operator is shown an answer of any length")
+                    outcome = f"{error.message} {error.remedy}"
+                if len(outcome) > MAX_SHOWN:
+                    raise InvariantViolated("an operator is shown an answer of any length")
         return taken

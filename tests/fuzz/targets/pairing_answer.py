@@ -11,25 +11,25 @@ from flask_hsmx_cluster.membership import pairing
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 
 from ..pair import EVENTS, FuzzPair
-from ..target import Broken, Target, line
+from ..target import InvariantViolated, Target, line
 
-_NOTED = EVENTS
+_MUTABLE_TABLES = EVENTS
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "pairing_answer"
     longest = 64 * 1024
     is_json = True
     words = (b"ok", b"result", b"error", b"settings", b"revision", b"keys", b"facts", b"heard", b"@A", b"@B")
 
     def __init__(self) -> None:
-        self._of = FuzzPair(formed=False)
+        self._system = FuzzPair(formed=False)
         self._step = -1
         self._answer = b""
         self._heard: list[bytes] = []
 
     def _join(self) -> None:
-        code = self._of.world.a.service.create(settings_of_one())["code"]
+        code = self._system.world.a.service.create(settings_of_one())["code"]
         self._number = -1
         on_answer = pairing.Joiner.on_answer
 
@@ -40,7 +40,7 @@ class Fuzzed(Target):
             return self._answer if self._number == self._step else true
 
         with mock.patch.object(pairing.Joiner, "on_answer", answered):
-            self._of.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+            self._system.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def seeds(self) -> list[bytes]:
         self._step = -1
@@ -48,28 +48,31 @@ class Fuzzed(Target):
         self._join()
         heard = list(self._heard)
         self.renew()
-        return [self._of.generic(line({"step": number, "answer": json.loads(one)})) for number, one in enumerate(heard)]
+        return [
+            self._system.with_placeholders(line({"step": number, "answer": json.loads(answer)}))
+            for number, answer in enumerate(heard)
+        ]
 
     def take(self, data: bytes) -> bool:
-        data, self._step = self._of.specific(data), len(data) % 6
+        data, self._step = self._system.without_placeholders(data), len(data) % 6
         try:
-            told = json.loads(data)
-            self._step = int(told["step"]) % 6
-            self._answer = json.dumps(told["answer"]).encode()
+            fuzz_input = json.loads(data)
+            self._step = int(fuzz_input["step"]) % 6
+            self._answer = json.dumps(fuzz_input["answer"]).encode()
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             self._answer = data
-        before = self._of.stored(*_NOTED, gateway="B")
+        before = self._system.stored(*_MUTABLE_TABLES, gateway="B")
         try:
             self._join()
         except ClusterError:
-            store = self._of.world.b.store
-            if store.joining() is None and self._of.stored(*_NOTED, gateway="B") != before:
-                raise Broken("a join that was refused has changed something") from None
+            store = self._system.world.b.store
+            if store.joining() is None and self._system.stored(*_MUTABLE_TABLES, gateway="B") != before:
+                raise InvariantViolated("a join that was refused has changed something") from None
         self.renew()  # the gateway with the code has been changed in any case
         return True
 
     def renew(self) -> None:
-        self._of.renew()
+        self._system.renew()
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

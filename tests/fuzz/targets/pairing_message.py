@@ -11,20 +11,20 @@ from flask_hsmx_cluster.membership.pairing import MAX_SESSIONS
 from tests.unit.gateways import settings_of_one
 
 from ..pair import EVENTS, FuzzPair
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "pairing_message"
     longest = 2048
     words = (b"HSMp\1\1", b"HSMp\1\3", bytes(32), bytes(4))
 
     def __init__(self) -> None:
-        self._of = FuzzPair(formed=False)
+        self._system = FuzzPair(formed=False)
         self._begin()
 
     def _begin(self) -> None:
-        self._of.world.a.service.create(settings_of_one())
+        self._system.world.a.service.create(settings_of_one())
 
     def seeds(self) -> list[bytes]:
         joiner = pairing.Joiner("bb" * 16, pairing.code_hash(pairing.new_code()))
@@ -33,22 +33,22 @@ class Fuzzed(Target):
         return [hello, joiner.request(b"{}")]
 
     def _answer(self, data: bytes) -> bytes:
-        return base64.b64decode(self._of.world.a.service.pair(base64.b64encode(data).decode())["message"])
+        return base64.b64decode(self._system.world.a.service.pair(base64.b64encode(data).decode())["message"])
 
     def take(self, data: bytes) -> bool:
         kind = self._answer(data)[5]
         if kind == 4:
-            raise Broken("somebody without the code was answered")
+            raise InvariantViolated("somebody without the code was answered")
         return kind != 5
 
     def state(self) -> Hashable:
         # The first wrong code is recorded: that much may change.
-        return self._of.stored(*EVENTS)
+        return self._system.stored(*EVENTS)
 
     def check_bounds(self) -> None:
-        offerer = self._of.world.a.agent.get(InvitationManager)._offerer
+        offerer = self._system.world.a.agent.get(InvitationManager)._offerer
         if offerer is not None and len(offerer._sessions) > MAX_SESSIONS:
-            raise Broken("joiners fill the memory")
+            raise InvariantViolated("joiners fill the memory")
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

@@ -17,10 +17,10 @@ from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
 
 from ..pair import EVENTS, FuzzPair
-from ..target import Broken, Target, line
+from ..target import InvariantViolated, Target, line
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "pairing_request"
     longest = 64 * 1024
     is_json = True
@@ -44,23 +44,23 @@ class Fuzzed(Target):
     )
 
     def __init__(self) -> None:
-        self._of = FuzzPair(formed=False)
+        self._system = FuzzPair(formed=False)
         self._begin()
 
     def _begin(self) -> None:
-        self._code = self._of.world.a.service.create(settings_of_one())["code"]
+        self._code = self._system.world.a.service.create(settings_of_one())["code"]
         self._introduction = line(
             {"verb": "introduce", "arguments": {"facts": self._facts(), "ends": ENDS_OF_B}},
         )
         self._joiner: pairing.Joiner | None = None
 
     def _facts(self) -> object:
-        gateway = self._of.world.b
+        gateway = self._system.world.b
         return write(describe_self(gateway.agent.cluster, gateway.heartbeat, gateway.config))
 
     def seeds(self) -> list[bytes]:
-        database = self._of.replicators["B"].told(SCOPE)
-        asked: list[tuple[str, dict[str, Any]]] = [
+        database = self._system.replicators["B"].told(SCOPE)
+        requests: list[tuple[str, dict[str, Any]]] = [
             ("survey", {"database": database}),
             ("survey", {"database": None}),
             ("inventory", {}),
@@ -71,41 +71,41 @@ class Fuzzed(Target):
             ("echo_result", {}),
             ("commit", {"digest": "@PREPARED"}),
         ]
-        messages = [self._introduction, *(line({"verb": verb, "arguments": told}) for verb, told in asked)]
-        return [self._of.generic(one) for one in messages]
+        messages = [self._introduction, *(line({"verb": verb, "arguments": arguments}) for verb, arguments in requests)]
+        return [self._system.with_placeholders(message) for message in messages]
 
     def _ask(self, payload: bytes) -> bytes:
         if self._joiner is None or self._joiner._established().count >= pairing.MAX_REQUESTS - 1:
-            self._joiner = pairing.Joiner(self._of.ids[1], pairing.code_hash(self._code))
+            self._joiner = pairing.Joiner(self._system.ids[1], pairing.code_hash(self._code))
             self._joiner.on_offer(self._post(self._joiner.hello()))
             self._joiner.on_answer(self._post(self._joiner.request(self._introduction)))
         return self._joiner.on_answer(self._post(self._joiner.request(payload)))
 
     def _post(self, data: bytes) -> bytes:
-        return base64.b64decode(self._of.world.a.service.pair(base64.b64encode(data).decode())["message"])
+        return base64.b64decode(self._system.world.a.service.pair(base64.b64encode(data).decode())["message"])
 
     def take(self, data: bytes) -> bool:
         try:
-            answer = self._ask(self._of.specific(data))
+            answer = self._ask(self._system.without_placeholders(data))
         except PairingFailed:  # too long for a message
             self._joiner = None
             return False
         if len(answer) + 100 > MAX_MESSAGE:
-            raise Broken("the answer is longer than a message may be")
+            raise InvariantViolated("the answer is longer than a message may be")
         return bool(json.loads(answer)["ok"])
 
     def state(self) -> Hashable:
-        return self._of.stored("pairing", *EVENTS)
+        return self._system.stored("pairing", *EVENTS)
 
     def check_bounds(self) -> None:
-        self._of.check_bounds()
-        offerer = self._of.world.a.agent.get(InvitationManager)._offerer
+        self._system.check_bounds()
+        offerer = self._system.world.a.agent.get(InvitationManager)._offerer
         if offerer is not None and len(offerer._sessions) > pairing.MAX_SESSIONS:
-            raise Broken("joiners fill the memory")
+            raise InvariantViolated("joiners fill the memory")
 
     def renew(self) -> None:
-        self._of.renew()
+        self._system.renew()
         self._begin()
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

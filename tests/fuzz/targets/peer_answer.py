@@ -16,32 +16,32 @@ from flask_hsmx_cluster.replication.manager import ReplicationManager
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
 
-from ..pair import EVENTS, FuzzPair, conversation
-from ..target import Broken, Target, line
+from ..pair import EVENTS, FuzzPair, record_conversation
+from ..target import InvariantViolated, Target, line
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "peer_answer"
     longest = 256 * 1024
     is_json = True
     words = (b"ok", b"result", b"error", b"code", b"conflict", b"findings", b"message", b"@A", b"@B", b"@HEAD")
 
     def __init__(self) -> None:
-        self._of = FuzzPair()
+        self._system = FuzzPair()
         self._answer = b""
         self._attach()
 
     def _attach(self) -> None:
-        world = self._of.world
+        world = self._system.world
 
         def post(
             routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool = True
         ) -> bytes:
-            return self._of.sealed_answer(body, self._answer)
+            return self._system.seal_answer_of_b(body, self._answer)
 
         world.a.agent.rpc._post = post
         service = world.a.service
-        other = self._of.ids[1]
+        other = self._system.ids[1]
         agent = world.a.agent
         replication = agent.get(ReplicationManager)
         files = agent.get(FilesManager)
@@ -76,50 +76,52 @@ class Fuzzed(Target):
         ]
 
     def _deliver(self) -> object:
-        self._of.world.a.agent.get(SettingsSync)._peer_differs = True
-        return self._of.world.a.agent.get(SettingsSync).deliver()
+        self._system.world.a.agent.get(SettingsSync)._peer_differs = True
+        return self._system.world.a.agent.get(SettingsSync).deliver()
 
     def _edited(self) -> tuple[Any, int]:
-        held = self._of.world.a.service.settings()
-        held["settings"]["advanced"]["heartbeat_ms"] = 200
-        return held["settings"], held["revision"]
+        current = self._system.world.a.service.settings()
+        current["settings"]["advanced"]["heartbeat_ms"] = 200
+        return current["settings"], current["revision"]
 
     def seeds(self) -> list[bytes]:
-        answers = [message for verb, message in conversation(self._of) if not verb]
+        answers = [message for verb, message in record_conversation(self._system) if not verb]
         self.renew()
-        found = [line({"call": number, "answer": answers[number % len(answers)]}) for number in range(len(self._calls))]
-        found += [line({"call": number, "answer": message}) for number, message in enumerate(answers)]
-        return list(dict.fromkeys(self._of.generic(one) for one in found))
+        messages = [
+            line({"call": number, "answer": answers[number % len(answers)]}) for number in range(len(self._calls))
+        ]
+        messages += [line({"call": number, "answer": message}) for number, message in enumerate(answers)]
+        return list(dict.fromkeys(self._system.with_placeholders(seed) for seed in messages))
 
     def take(self, data: bytes) -> bool:
-        data, number = self._of.specific(data), len(data)
+        data, number = self._system.without_placeholders(data), len(data)
         try:
-            told = json.loads(data)
-            number = int(told["call"])
-            self._answer = self._of.signed(json.dumps(told["answer"]).encode())
+            fuzz_input = json.loads(data)
+            number = int(fuzz_input["call"])
+            self._answer = self._system.signed(json.dumps(fuzz_input["answer"]).encode())
         except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
             self._answer = data
         try:
-            found = self._calls[number % len(self._calls)]()
-            found = list(found) if hasattr(found, "__next__") else found
+            result = self._calls[number % len(self._calls)]()
+            result = list(result) if hasattr(result, "__next__") else result
         except ClusterError as error:
-            found = error.as_dict()
+            result = error.as_dict()
             refused = True
         else:
             refused = False
-        if len(json.dumps(found, default=vars)) > MAX_LINE:
-            raise Broken("the answer does not fit into a line of the control socket")
+        if len(json.dumps(result, default=vars)) > MAX_LINE:
+            raise InvariantViolated("the answer does not fit into a line of the control socket")
         return not refused
 
     def state(self) -> Hashable:
-        return self._of.stored("peer", *EVENTS)
+        return self._system.stored("peer", *EVENTS)
 
     def check_bounds(self) -> None:
-        self._of.check_bounds()
+        self._system.check_bounds()
 
     def renew(self) -> None:
-        self._of.renew()
+        self._system.renew()
         self._attach()
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

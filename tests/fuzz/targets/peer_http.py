@@ -10,11 +10,11 @@ from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.core.rpc import http_client
 from flask_hsmx_cluster.errors import PeerUnavailable
 
-from ..target import Broken, Target
-from .server import Connection, reached
+from ..target import InvariantViolated, Target
+from .server import Connection, patch_connections
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "peer_http"
     longest = 16 * 1024
     words = (
@@ -38,13 +38,16 @@ class Fuzzed(Target):
     def take(self, data: bytes) -> bool:
         routes = [http_client.PeerRoute("10.9.0.1", "10.9.0.2"), http_client.PeerRoute("", "10.0.0.2")]
         # What ends a wait needs a real socket, and a thread for each question.
-        with reached(Connection(repeat(data))), mock.patch.object(http_client, "_cut_off_at", lambda *_: nullcontext()):
+        with (
+            patch_connections(Connection(repeat(data))),
+            mock.patch.object(http_client, "_cut_off_at", lambda *_: nullcontext()),
+        ):
             try:
                 body = http_client.post(routes, 80, "/peer", b"", 5.0)
             except PeerUnavailable as error:
                 if len(error.message) > 1000:
-                    raise Broken("an operator is shown an answer of any length") from None
+                    raise InvariantViolated("an operator is shown an answer of any length") from None
                 return False
         if len(body) > MAX_MESSAGE:
-            raise Broken("an answer is longer than it may be")
+            raise InvariantViolated("an answer is longer than it may be")
         return True

@@ -10,41 +10,41 @@ from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.errors import RequestRefused
 
 from ..pair import ADDRESS_OF, FuzzPair
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "peer_message"
     longest = 2048
 
     def __init__(self) -> None:
-        self._of = FuzzPair()
-        own, other = self._of.ids
-        self._of.sealed(b"{}")  # makes what remembers messages: no change to blame the first one for
+        self._system = FuzzPair()
+        own, other = self._system.ids
+        self._system.sealed(b"{}")  # makes what remembers messages: no change to blame the first one for
         self.words = (b"HSMs\1\1\2", bytes.fromhex(own), bytes.fromhex(other), bytes(16))
 
     def seeds(self) -> list[bytes]:
-        own, other = self._of.ids
+        own, other = self._system.ids
         payload = b'{"verb": "hello", "arguments": {}}'
         return [seal_request(Key(number, b"o" * 32), other, own, NO_INCARNATION, payload)[0] for number in (1, 2)] + [
-            self._of.sealed(payload)[:-1]
+            self._system.sealed(payload)[:-1]
         ]
 
     def take(self, data: bytes) -> bool:
         try:
-            self._of.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])
+            self._system.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])
         except RequestRefused:
             return False
-        raise Broken("what was not sealed with the cluster's key was answered")
+        raise InvariantViolated("what was not sealed with the cluster's key was answered")
 
     def state(self) -> Hashable:
-        receiver = self._of.world.a.agent.rpc._receiver
-        return self._of.stored(), receiver and (receiver.incarnation, len(receiver._seen))
+        receiver = self._system.world.a.agent.rpc._receiver
+        return self._system.stored(), receiver and (receiver.incarnation, len(receiver._seen))
 
     def check_bounds(self) -> None:
-        receiver = self._of.world.a.agent.rpc._receiver
+        receiver = self._system.world.a.agent.rpc._receiver
         if receiver is not None and len(receiver._seen) > MAX_REMEMBERED:
-            raise Broken("requests fill the memory")
+            raise InvariantViolated("requests fill the memory")
 
     def close(self) -> None:
-        self._of.close()
+        self._system.close()

@@ -12,15 +12,16 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.control import MAX_MESSAGE
+from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import RequestRefused
 
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 _TYPES = ("application/octet-stream", "application/octet-stream; charset=x", "text/plain", "", "application/json")
 _LENGTHS = ("", "0", "-1", "x", str(MAX_MESSAGE + 1), "9" * 40)
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "relay"
     longest = 2048
 
@@ -32,15 +33,15 @@ class Fuzzed(Target):
         )
         HSMXCluster(app, permission=lambda action: False)
         self._app = app
-        self._asked = list[Any]()
-        self._agent = mock.patch("flask_hsmx_cluster.web.relay.state", lambda: SimpleNamespace(call=self._call))
+        self._requests = list[Any]()
+        self._agent = mock.patch("flask_hsmx_cluster.web.relay.state", lambda: SimpleNamespace(send=self._send))
         self._agent.start()
 
-    def _call(self, verb: str, **arguments: Any) -> Any:
-        self._asked.append(arguments)
-        if len(self._asked[-1]["message"]) % 5 == 0:
+    def _send(self, request: ControlRequest[Any]) -> Any:
+        self._requests.append(request.to_json())
+        if len(self._requests[-1]["message"]) % 5 == 0:
             raise RequestRefused("no")
-        return {"message": self._asked[-1]["message"]}
+        return {"message": self._requests[-1]["message"]}
 
     def seeds(self) -> list[bytes]:
         return [bytes((0, 0, 0)) + b"HSMs" + bytes(99), bytes((1, 0, 5)) + b"HSMp", bytes((0, 2, 1)), b"\0\1\2x"]
@@ -65,13 +66,13 @@ class Fuzzed(Target):
             "QUERY_STRING": body[:20].decode("latin1"),
             "wsgi.errors": BytesIO(),
         }
-        self._asked.clear()
+        self._requests.clear()
         answer = b"".join(self._app.wsgi_app(environ, lambda code, headers, *_more: status.append(code)))  # type: ignore[arg-type]
         code = int(status[0][:3])
         if code >= 500:
-            raise Broken(f"the web app answered {code}")
+            raise InvariantViolated(f"the web app answered {code}")
         if code != 200 and answer:
-            raise Broken("a refusal is answered with no text")
+            raise InvariantViolated("a refusal is answered with no text")
         return code == 200
 
     def close(self) -> None:

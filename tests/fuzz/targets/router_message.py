@@ -11,7 +11,7 @@ from typing import Any
 from flask_hsmx_cluster.core.heartbeat.router_advertiser import MAX_OTHER_ROUTERS, AdvertisedPort, Advertiser
 from flask_hsmx_cluster.core.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, parse
 
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 _HEAD = 18  #: how far, which port, and the sender's address
 
@@ -36,7 +36,7 @@ class _Socket:
     def sendto(self, *_words: object) -> None: ...
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "router_message"
     longest = 128
 
@@ -46,8 +46,8 @@ class Fuzzed(Target):
         wire = object.__new__(AdvertisingSocket)
         wire._socket = self._socket  # type: ignore[assignment]
         port = AdvertisedPort(Advertisement(), IPv6Address("fe80::5"), 2, "lan0", 2, b"\2" * 6)
-        self._of = Advertiser({"lan0": port}, wire)
-        self._of._active = True  # without its first advertisements: sending is not what is tried here
+        self._system = Advertiser({"lan0": port}, wire)
+        self._system._active = True  # without its first advertisements: sending is not what is tried here
 
     def seeds(self) -> list[bytes]:
         head = b"\xff\2" + IPv6Address("fe80::77").packed
@@ -58,13 +58,13 @@ class Fuzzed(Target):
             return False
         self._now += 1.0
         self._socket.waiting.append(data)
-        self._of.receive(self._now)
+        self._system.receive(self._now)
         return data[:2] == b"\xff\2" and parse(data[_HEAD:], str(IPv6Address(data[2:_HEAD])), 2) is not None
 
     def state(self) -> Hashable:
-        port: Any = self._of._ports["lan0"]
+        port: Any = self._system._ports["lan0"]
         return tuple(port.others.items()), port.due
 
     def check_bounds(self) -> None:
-        if len(self._of._ports["lan0"].others) > MAX_OTHER_ROUTERS:
-            raise Broken("other routers fill the memory")
+        if len(self._system._ports["lan0"].others) > MAX_OTHER_ROUTERS:
+            raise InvariantViolated("other routers fill the memory")

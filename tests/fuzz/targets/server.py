@@ -9,10 +9,10 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from ..target import Broken
+from ..target import InvariantViolated
 
 #: A client reads no more beyond what it needs, bytes.
-READ_MOST = 1024 * 1024
+MAX_READ_BYTES = 1024 * 1024
 
 
 class _Stream(io.RawIOBase):
@@ -31,8 +31,8 @@ class _Stream(io.RawIOBase):
         if not piece and not self._ends:
             piece = b" " * len(buffer)
             self._beyond += len(piece)
-            if self._beyond > READ_MOST:
-                raise Broken("whatever a server sends is read")
+            if self._beyond > MAX_READ_BYTES:
+                raise InvariantViolated("whatever a server sends is read")
         buffer[: len(piece)] = piece
         return len(piece)
 
@@ -73,6 +73,6 @@ class Connection:
             self._idle = None
 
 
-def reached(connection: Connection) -> AbstractContextManager[object]:
+def patch_connections(connection: Connection) -> AbstractContextManager[object]:
     """Let every client of TCP in this process reach that server."""
     return mock.patch("socket.create_connection", lambda *_words, **_more: connection)

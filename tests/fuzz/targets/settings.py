@@ -12,12 +12,12 @@ from flask_hsmx_cluster.firewall.rules import peers_of
 from flask_hsmx_cluster.settings import rules
 from tests.unit.settings.test_rules import GOOD
 
-from ..target import Broken, Target, line
+from ..target import InvariantViolated, Target, line
 
 _PORTS: dict[str, Any] = {}
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "settings"
     longest = model.MAX_SIZE
     is_json = True
@@ -57,19 +57,19 @@ class Fuzzed(Target):
 
     def take(self, data: bytes) -> bool:
         try:
-            told = json.loads(data)
+            document = json.loads(data)
         except (ValueError, RecursionError):
             return False
-        if not isinstance(told, dict):
+        if not isinstance(document, dict):
             return False
         try:
-            found = model.from_dict(told)
+            settings = model.from_dict(document)
         except ChecksFailed:
             return False
-        if model.from_dict(json.loads(json.dumps(model.to_dict(found)))) != found:
-            raise Broken("settings are not what they were when they are told again")
-        if not any(one.blocking for one in [*rules.check(found, _PORTS), *rules.missing(found)]):
-            topology.watched_addresses(found), topology.advertisements_by_port(found)
-            for node in found.nodes:
-                list(peers_of(found, node.node_id))
+        if model.from_dict(json.loads(json.dumps(model.to_dict(settings)))) != settings:
+            raise InvariantViolated("settings are not what they were when they are told again")
+        if not any(finding.blocking for finding in [*rules.check(settings, _PORTS), *rules.missing(settings)]):
+            topology.watched_addresses(settings), topology.advertisements_by_port(settings)
+            for node in settings.nodes:
+                list(peers_of(settings, node.node_id))
         return True

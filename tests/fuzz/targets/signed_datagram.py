@@ -18,7 +18,7 @@ _PASSES_S = (0.0, 0.001, 0.05, 0.1, 0.5, 3.0, 100.0, 1e6)
 _MOST = MAX_SIZE - 32
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "signed_datagram"
     longest = 1024
     words = (b"\0", b"\1", b"\2", b"\3", b"\xff" * 8, b"\xaa" * 16, b"\xbb" * 16)
@@ -26,9 +26,9 @@ class Fuzzed(Target):
     def seeds(self) -> list[bytes]:
         signed = Heartbeats().other.encode(BEAT, TAGS["sync"], 1.0)[:-32]
         body = signed[_HEADER.size :]
-        one = bytes((0x03, len(body))) + body
+        encoded = bytes((0x03, len(body))) + body
         whole = bytes((0x0B, len(signed))) + signed
-        return [one, one * 5, whole, one + whole, bytes((0x1D, len(body))) + body]
+        return [encoded, encoded * 5, whole, encoded + whole, bytes((0x1D, len(body))) + body]
 
     def take(self, data: bytes) -> bool:
         of = Heartbeats()
@@ -39,18 +39,18 @@ class Fuzzed(Target):
             while at + 2 <= len(data):
                 how = data[at]
                 length = data[at + 1]
-                told = data[at + 2 : at + 2 + length]
+                chunk = data[at + 2 : at + 2 + length]
                 at = at + 2 + length
                 of.now += _PASSES_S[how & 7]
                 tag = TAGS["ethernet" if how & 16 else "sync"]
                 true = of.other.encode(BEAT, tag, of.now)[:-32]
-                signed = told if how & 8 else true[: _HEADER.size] + told
+                signed = chunk if how & 8 else true[: _HEADER.size] + chunk
                 signed = signed[:_MOST].ljust(MIN_SIZE - 32, b"\0")
                 message = signed + hmac.digest(KEY, signed, "sha256")
                 frame = bytes(12) + b"\x88\xb5" + len(message).to_bytes(2, "big") + message
                 began = time.thread_time()
                 if how & 16:
-                    of.hear_frame(frame)
+                    of.receive_frame(frame)
                 else:
                     of.hear(message)
                 of.runtime.turn()

@@ -31,10 +31,10 @@ def main() -> int:
     if unknown := set(kinds) - set(possible(arbiter)):
         parser.error(f"no such fault here: {', '.join(sorted(unknown))}; there are {', '.join(possible(arbiter))}")
 
-    def told(verdict: Verdict, record: Record, took_s: float) -> None:
-        print(line(verdict, record), flush=True)
+    def print_episode(verdict: Verdict, record: Record, took_s: float) -> None:
+        print(format_episode(verdict, record), flush=True)
 
-    run = Run(options.seed, options.out, kinds, told, arbiter)
+    run = Run(options.seed, options.out, kinds, print_episode, arbiter)
     done = numbered(read(run.lines))
     had_s = sum(record.episode.ms for record in done) / 1000
     try:
@@ -52,7 +52,7 @@ def main() -> int:
     return 1 if broken else 0
 
 
-def line(verdict: Verdict, record: Record) -> str:
+def format_episode(verdict: Verdict, record: Record) -> str:
     """Return an episode in a line."""
     order = "not in order" if verdict.converged_s is None else f"in order after {verdict.converged_s:4.1f} s"
     violations = "; ".join(f"BROKEN {each.invariant}: {each.text}" for each in verdict.violations)

@@ -37,7 +37,7 @@ _UDP = 17
 _PROTOCOL = 10 + 14 + 9
 
 
-def _port(switch: Namespace, name: str) -> socket.socket:
+def _open_port(switch: Namespace, name: str) -> socket.socket:
     with switch.entered():
         port = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(_ETH_P_ALL))
         port.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
@@ -47,7 +47,7 @@ def _port(switch: Namespace, name: str) -> socket.socket:
     return port
 
 
-def mangled(frame: bytes, dice: random.Random) -> list[bytes]:
+def mangle_frame(frame: bytes, dice: random.Random) -> list[bytes]:
     """Return a frame as it arrives: whole as a rule, once or twice."""
     if frame[_PROTOCOL] == _UDP and len(frame) > _UDP_CONTENT and dice.random() < _WRONG:
         wrong = bytearray(frame)
@@ -58,7 +58,7 @@ def mangled(frame: bytes, dice: random.Random) -> list[bytes]:
 
 def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
     """Delay until standard input is closed."""
-    here, peer_port = (_port(Namespace(switch), f"{cable}-{gateway}") for gateway in ("a", "b"))
+    here, peer_port = (_open_port(Namespace(switch), f"{cable}-{gateway}") for gateway in ("a", "b"))
     far = {here.fileno(): (here, peer_port), peer_port.fileno(): (peer_port, here)}
     waiting: list[tuple[float, int, socket.socket, bytes]] = []
     numbers = itertools.count()
@@ -76,7 +76,7 @@ def main(switch: str, cable: str, least_ms: str, most_ms: str) -> None:
                     frame, (_, _, kind, *_) = port.recvfrom(_LONGEST)
                     if kind == _PACKET_OUTGOING or len(waiting) >= _QUEUE:
                         continue
-                    for copy in mangled(frame, dice):
+                    for copy in mangle_frame(frame, dice):
                         due = time.monotonic() + dice.uniform(float(least_ms), float(most_ms)) / 1000
                         heapq.heappush(waiting, (due, next(numbers), other, copy))
         while waiting and waiting[0][0] <= time.monotonic():

@@ -45,7 +45,7 @@ def run_episode(place: Site, episode: Episode) -> Record:
     active = place.active()
     gateways = {"active": active, "passive": place.lab.other(active), "both": active}
     record = Record()
-    for fault, at, until, more in _injected(place, episode, gateways):
+    for fault, at, until, more in _inject_faults(place, episode, gateways):
         gateway = "" if KINDS[fault.kind].whole else gateways[fault.on].name
         record.add(FAULT, fault.kind, at, until, gateway=gateway, on=fault.on, amount=fault.amount, **more)
     healed = time.monotonic()
@@ -70,7 +70,7 @@ def run_episode(place: Site, episode: Episode) -> Record:
     return record
 
 
-def _injected(
+def _inject_faults(
     place: Site, episode: Episode, gateways: dict[str, Gateway]
 ) -> Iterator[tuple[Planned, float, float, dict[str, str]]]:
     """Do and undo each fault at its time; yield each with when that was, and what was struck or refused, at its end."""
@@ -105,7 +105,7 @@ class Run:
     """A run whose results lie in a directory, from where an interrupted one goes on.
 
     :param kinds: kinds of faults that are drawn; all that are possible, if empty.
-    :param told: called with each episode's verdict, record and duration, s.
+    :param on_episode: called with each episode's verdict, record and duration, s.
     :param arbiter: how the pair uses one.
     """
 
@@ -114,12 +114,12 @@ class Run:
         seed: int,
         directory: Path,
         kinds: Collection[str] = (),
-        told: Callable[[Verdict, Record, float], None] = lambda *_: None,
+        on_episode: Callable[[Verdict, Record, float], None] = lambda *_: None,
         arbiter: ArbiterUse = ArbiterUse.NONE,
     ) -> None:
         self.seed = seed
         self.directory = directory
-        self._told = told
+        self._on_episode = on_episode
         self._arbiter = arbiter
         self._kinds = kinds or possible(arbiter)
         directory.mkdir(parents=True, exist_ok=True)
@@ -135,10 +135,10 @@ class Run:
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             with contextlib.ExitStack() as stack:
-                if not self._use(self._made(stack), wanted, deadline):
+                if not self._run_on_site(self._create_site(stack), wanted, deadline):
                     return
 
-    def _made(self, stack: contextlib.ExitStack) -> Site:
+    def _create_site(self, stack: contextlib.ExitStack) -> Site:
         """Return a new pair; a machine that is busy may take several tries."""
         for tries_left in range(_TRIES - 1, -1, -1):
             try:
@@ -148,7 +148,7 @@ class Run:
                     raise
         raise AssertionError
 
-    def _use(self, place: Site, wanted: Iterator[Episode], deadline: float) -> bool:
+    def _run_on_site(self, place: Site, wanted: Iterator[Episode], deadline: float) -> bool:
         """Run episodes on a pair; return whether it takes a new one to go on."""
         earlier: dict[str, int] = {}
         for episode in wanted:
@@ -158,10 +158,10 @@ class Run:
             earlier = {name: max(term, earlier.get(name, 0)) for name, term in highest_terms(record).items()}
             record.append_to(self.lines)
             if verdict.violations:
-                self._keep(record, verdict, place, episode.number)
-            self._told(verdict, record, time.monotonic() - began)
+                self._save_evidence(record, verdict, place, episode.number)
+            self._on_episode(verdict, record, time.monotonic() - began)
             if verdict.converged_s is None:
-                self._look_at_everything(place)
+                self._check_all_writes(place)
                 return True
             if time.monotonic() >= deadline:
                 break
@@ -170,10 +170,10 @@ class Run:
                 with contextlib.suppress(*REFUSALS):
                     place.active().call("failover")
                 place.wait_until_in_order(CONVERGED_WITHIN_S)
-        self._look_at_everything(place)
+        self._check_all_writes(place)
         return False
 
-    def _look_at_everything(self, place: Site) -> None:
+    def _check_all_writes(self, place: Site) -> None:
         """Look for each write that a pair ever acknowledged; that nobody can be asked is a loss, too."""
         began = time.monotonic()
         try:
@@ -188,10 +188,10 @@ class Run:
             record.add(LOST, "lost", now, now, count=len(lost), names=lost[:_MAX_NAMES])
             record.append_to(self.lines)
             verdict = judge(record)
-            self._keep(record, verdict, place, "end")
-            self._told(verdict, record, 0.0)
+            self._save_evidence(record, verdict, place, "end")
+            self._on_episode(verdict, record, 0.0)
 
-    def _keep(self, record: Record, verdict: Verdict, place: Site, number: int | str) -> None:
+    def _save_evidence(self, record: Record, verdict: Verdict, place: Site, number: int | str) -> None:
         """Keep what a broken invariant is understood from: the picture, its lines, events and logs."""
         name = self.directory / f"broken-{self.seed}-{number}-{verdict.violations[0].invariant}"
         name.with_suffix(".svg").write_text(draw(record, f"Seed {self.seed}, {title(record)}"))

@@ -1,4 +1,4 @@
-"""A guest who means ill: ``python -m tests.tools.chaos.hostile_guest CLIENT GATEWAY GATEWAY ADDRESS``, by their namespaces.
+"""A hostile guest: ``python -m tests.tools.chaos.hostile_guest CLIENT GATEWAY GATEWAY ADDRESS``, by their namespaces.
 
 Hears what heartbeats both gateways send on the guests' network, and sends them on from a MAC of its own: whole, cut and
 changed, with noise among them. To the gateways, and to them alone, it also says that the address is its own: whom a
@@ -30,7 +30,7 @@ _IPV4 = b"\x08\x00"
 _ARP = b"\x08\x06"
 
 
-def wire(namespace: Namespace, protocol: int) -> socket.socket:
+def open_packet_socket(namespace: Namespace, protocol: int) -> socket.socket:
     """Open a socket that sends whole frames on the guests' network, and hears them if there is a protocol."""
     with namespace.entered():
         raw_socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(protocol))
@@ -43,7 +43,7 @@ def heartbeats(gateway: Namespace) -> list[bytes]:
     """Return heartbeats that a gateway has just sent: whole frames."""
     frames: list[bytes] = []
     until = time.monotonic() + HEARS_S
-    with wire(gateway, _ETH_P_ALL) as port:
+    with open_packet_socket(gateway, _ETH_P_ALL) as port:
         while len(frames) < HEARD and time.monotonic() < until:
             try:
                 frame, (_, _, kind, *_) = port.recvfrom(2048)
@@ -54,7 +54,7 @@ def heartbeats(gateway: Namespace) -> list[bytes]:
     return frames
 
 
-def hostile(frame: bytes, dice: random.Random) -> bytes:
+def forge_heartbeat(frame: bytes, dice: random.Random) -> bytes:
     """Return a heartbeat as its own: a recording, or what it has made of it."""
     start = 16 if frame[12:14] == _ETHERNET else 42
     payload = bytearray(frame[start:])
@@ -72,7 +72,7 @@ def hostile(frame: bytes, dice: random.Random) -> bytes:
     return bytes(head + payload)
 
 
-def claim(gateway: bytes, address: str) -> bytes:
+def build_arp_claim(gateway: bytes, address: str) -> bytes:
     """Return an ARP answer to a gateway, by its MAC: the address is this guest's."""
     ip = socket.inet_aton(address)
     return gateway + MAC + _ARP + struct.pack("!HHBBH", 1, 0x0800, 6, 4, 2) + MAC + ip + gateway + ip
@@ -81,15 +81,15 @@ def claim(gateway: bytes, address: str) -> bytes:
 def main(client: str, first: str, second: str, address: str) -> None:
     """Go on until it is killed."""
     heard = [frame for gateway in (first, second) for frame in heartbeats(Namespace(gateway))]
-    claims = [claim(mac, address) for mac in {frame[6:12] for frame in heard}]
+    claims = [build_arp_claim(mac, address) for mac in {frame[6:12] for frame in heard}]
     dice = random.Random(len(heard))
     until = time.monotonic() + MAX_S
-    with wire(Namespace(client), 0) as port:
+    with open_packet_socket(Namespace(client), 0) as port:
         print("ready", flush=True)
         for number in itertools.cycle(range(10)):
             if not heard or time.monotonic() > until:
                 return
-            port.send(dice.choice(claims) if number == 0 else hostile(dice.choice(heard), dice))
+            port.send(dice.choice(claims) if number == 0 else forge_heartbeat(dice.choice(heard), dice))
             time.sleep(PAUSE_S)
 
 

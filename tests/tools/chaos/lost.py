@@ -16,7 +16,7 @@ SELECT CASE note WHEN '' THEN code ELSE note END FROM voucher"""
 _QUARANTINED = """SELECT CASE new_row ->> 'note' WHEN '' THEN new_row ->> 'code' ELSE new_row ->> 'note' END
 FROM {} WHERE table_name = 'voucher'"""
 #: Where names of vouchers are kept, by the table's whole name: in quarantine, or put aside by one that has joined.
-_KEPT = {
+_NAME_QUERIES = {
     "hsmx_cluster.quarantine": _QUARANTINED,
     "public.voucher": "SELECT CASE note WHEN '' THEN code ELSE note END FROM {}",
 }
@@ -30,11 +30,11 @@ def lost(active: PostgresServer, servers: Iterable[PostgresServer], names: Colle
     with active.connect() as connection:
         missing = {name for (name,) in connection.execute(_MISSING, (list(names),)).fetchall()}
     for server in servers if missing else ():
-        missing -= _kept(server)
+        missing -= _list_preserved_names(server)
     return sorted(missing)
 
 
-def _kept(server: PostgresServer) -> set[str]:
+def _list_preserved_names(server: PostgresServer) -> set[str]:
     with server.connect() as connection:
         copies = [
             (copy["table"], table(archive["name"], copy["copy"]))
@@ -43,5 +43,5 @@ def _kept(server: PostgresServer) -> set[str]:
         ]
         if installed(connection):
             copies.append(("hsmx_cluster.quarantine", table("hsmx_cluster", "quarantine")))
-        queries = [sql.SQL(_KEPT[whole]).format(where) for whole, where in copies if whole in _KEPT]
+        queries = [sql.SQL(_NAME_QUERIES[whole]).format(where) for whole, where in copies if whole in _NAME_QUERIES]
         return {name for query in queries for (name,) in connection.execute(query).fetchall()}

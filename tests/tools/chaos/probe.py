@@ -35,7 +35,7 @@ class Gaps:
         self._asked: dict[int, float] = {}
         self._controlled: dict[int, float] = {}
         self._answered = -1
-        self._told = float("-inf")
+        self._reported_at = float("-inf")
 
     def asked(self, number: int, at: float) -> None:
         """Take note of a question to both; numbers count up."""
@@ -55,9 +55,9 @@ class Gaps:
         lasted_s = self._interval_s + sum(min(later - sent_at, UNASKED_S) for sent_at, later in pairwise(missed))
         if missed and lasted_s > WORTH_S:
             gaps.append(["gap", missed[0], missed[0] + lasted_s])
-        if at - self._told > SEEN_INTERVAL_S:
+        if at - self._reported_at > SEEN_INTERVAL_S:
             gaps.append(["seen", at])
-            self._told = at
+            self._reported_at = at
         self._answered = number
         self._controlled = {sequence: sent for sequence, sent in self._controlled.items() if sequence > number}
         self._asked = {sequence: sent for sequence, sent in self._asked.items() if sequence > number}

@@ -65,26 +65,28 @@ def episodes(seed: int, kinds: Collection[str] = tuple(KINDS)) -> Iterator[Episo
     while True:
         turn = draw.sample(wanted, len(wanted))
         for position, kind in enumerate(turn, 1):
-            yield Episode(number, (_planned(draw, kind, 0.0),))
+            yield Episode(number, (_plan_fault(draw, kind, 0.0),))
             number += 1
             if position % SINGLES == 0 and sum(not KINDS[kind].single for kind in wanted) > 1:
-                yield Episode(number, _mixed(draw, [kind for kind in wanted if not KINDS[kind].single]))
+                yield Episode(
+                    number, _plan_overlapping_faults(draw, [kind for kind in wanted if not KINDS[kind].single])
+                )
                 number += 1
 
 
-def _planned(draw: random.Random, kind: str, after_s: float) -> Planned:
+def _plan_fault(draw: random.Random, kind: str, after_s: float) -> Planned:
     declared = KINDS[kind]
     on = "both" if declared.whole else draw.choice(("active", "active", "passive"))
     return Planned(kind, on, round(after_s, 3), round(draw.uniform(*declared.lasts_s), 3), round(draw.random(), 3))
 
 
-def _mixed(draw: random.Random, kinds: list[str]) -> tuple[Planned, ...]:
+def _plan_overlapping_faults(draw: random.Random, kinds: list[str]) -> tuple[Planned, ...]:
     """Return two or three faults of which each begins while the one before is under way, at different things."""
     faults: list[Planned] = []
     after_s = 0.0
     for _ in range(draw.choice((2, 2, 3))):
         for _attempt in range(50):
-            new = _planned(draw, draw.choice(kinds), after_s)
+            new = _plan_fault(draw, draw.choice(kinds), after_s)
             if not any(new.struck & other.struck for other in faults):
                 faults.append(new)
                 after_s += draw.uniform(0.0, min(LATER_S, new.lasts_s))

@@ -62,7 +62,7 @@ class _Gaps(Watcher):
         super().__init__(lab.client.name, lab.virtual_ip, lab.router_address, str(PING_INTERVAL_S))
 
 
-class _Look(threading.Thread):
+class _GatewayWatcher(threading.Thread):
     """Looks at one gateway all the time: what its agent's status is, and whether what follows the role runs there."""
 
     def __init__(self, gateway: Gateway) -> None:
@@ -143,13 +143,13 @@ class Site:
         servers = itertools.cycle(map(server_of, lab.gateways))
         self._seller = stack.enter_context(Seller(lab.client, lab.virtual_ip, f"h{first}-"))
         self._writers = stack.enter_context(
-            Writers(lambda: _writer(next(servers)), STATEMENT, first, number=1, think_s=THINK_S)
+            Writers(lambda: _connect_writer(next(servers)), STATEMENT, first, number=1, think_s=THINK_S)
         )
         namespaces = [gateway.namespace for gateway in lab.gateways]
         self._addresses = stack.enter_context(AddressWatch(*namespaces))
         self._answers = stack.enter_context(ArpWatch(lab.client, lab.virtual_ip, ASK_INTERVAL_S))
         self._gaps = stack.enter_context(_Gaps(lab))
-        self._looks = [_Look(gateway) for gateway in lab.gateways]
+        self._looks = [_GatewayWatcher(gateway) for gateway in lab.gateways]
         for look in self._looks:
             stack.callback(look.stop)
             look.start()
@@ -203,9 +203,9 @@ class Site:
             time.sleep(0.1)
         return True, last
 
-    def pids(self, gateway: Gateway, *words: str) -> list[int]:
+    def pids(self, gateway: Gateway, *patterns: str) -> list[int]:
         """Return a gateway's processes with one of these in their command line."""
-        return [pid for pid, line in gateway.namespace.processes().items() if any(word in line for word in words)]
+        return [pid for pid, line in gateway.namespace.processes().items() if any(word in line for word in patterns)]
 
     def signal(self, pids: list[int], number: signal.Signals) -> None:
         for pid in pids:
@@ -345,7 +345,7 @@ class Site:
         return len(self._acknowledged)
 
 
-def _writer(server: PostgresServer) -> Connection:
+def _connect_writer(server: PostgresServer) -> Connection:
     return server.connect(user="hsmx", connect_timeout=2)
 
 
@@ -368,14 +368,14 @@ def site(disks: bool = True, arbiter: ArbiterUse = ArbiterUse.NONE) -> Iterator[
         )
         for gateway in lab.gateways:
             if disks:
-                _give_the_store_a_disk(gateway)
-            _follow_the_role(gateway)
+                _mount_state_disk(gateway)
+            _declare_services(gateway)
             gateway.declare_files(portal=[])
             gateway.serve_https()
             clocks.start_with_a_clock_of_its_own(gateway, AGENT_UID)
             clocks.start_with_a_clock_of_its_own(gateway, POSTGRES_UID)
             stacks.start_answering(gateway, WEB_UID)
-        etcd = _an_arbiter(lab, arbiter, stack) if arbiter else None
+        etcd = _start_arbiter(lab, arbiter, stack) if arbiter else None
         lab.start()
         for gateway in lab.gateways:  # The firmware makes its tables when it is asked for something first.
             with gateway.namespace.socket(socket.AF_INET, socket.SOCK_STREAM) as web:
@@ -397,7 +397,7 @@ def dhcp_pid_file(gateway: Gateway) -> Path:
     return gateway.directory / "dhcp" / "pid"
 
 
-def _follow_the_role(gateway: Gateway) -> None:
+def _declare_services(gateway: Gateway) -> None:
     path = dhcp_pid_file(gateway)
     path.parent.mkdir()
     os.chown(path.parent, AGENT_UID, GROUP)
@@ -414,7 +414,7 @@ def change_settings(gateway: Gateway, **fields: Any) -> None:
     gateway.call("propose", settings={**current["settings"], **fields}, base_revision=current["revision"])
 
 
-def _an_arbiter(lab: Lab, use: ArbiterUse, stack: contextlib.ExitStack) -> LabArbiter:
+def _start_arbiter(lab: Lab, use: ArbiterUse, stack: contextlib.ExitStack) -> LabArbiter:
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-arbiter-")))
     directory.chmod(0o755)
     lab_arbiter = LabArbiter(lab, directory)
@@ -425,7 +425,7 @@ def _an_arbiter(lab: Lab, use: ArbiterUse, stack: contextlib.ExitStack) -> LabAr
     return lab_arbiter
 
 
-def _give_the_store_a_disk(gateway: Gateway) -> None:
+def _mount_state_disk(gateway: Gateway) -> None:
     kept = {path: path.read_bytes() for path in gateway.state.iterdir() if path.is_file()}
     options = f"size={STORE_DISK_MB}m,mode=750,uid={AGENT_UID},gid={GROUP}"
     run(["mount", "-t", "tmpfs", "-o", options, "hsmx-lab", str(gateway.state)])

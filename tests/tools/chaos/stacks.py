@@ -36,7 +36,7 @@ def ask(gateway: Gateway) -> None:
     for pid in gateway.namespace.pids():
         before = answers(pid)
         with contextlib.suppress(OSError):
-            if _caught(pid) >> (ASKS - 1) & 1:
+            if _caught_signals(pid) >> (ASKS - 1) & 1:
                 os.kill(pid, ASKS)
                 statuses[pid] = before
     end = time.monotonic() + ANSWERS_WITHIN_S
@@ -44,7 +44,7 @@ def ask(gateway: Gateway) -> None:
         time.sleep(0.1)
 
 
-def _caught(pid: int) -> int:
+def _caught_signals(pid: int) -> int:
     for line in Path("/proc", str(pid), "status").read_text().splitlines():
         if line.startswith("SigCgt:"):
             return int(line.split()[1], 16)

@@ -53,7 +53,7 @@ def draw(record: Record, heading: str = "") -> str:
         measured += f", in order {verdict.converged_s:.1f} s after the last fault"
     start = min((span.start for span in record.of(FAULT)), default=min(span.start for span in record.spans)) - 1
     end = max(span.end for span in record.spans)
-    return _picture(record, heading or title(record), [*remarks, ("", measured)], start, end)
+    return _render_svg(record, heading or title(record), [*remarks, ("", measured)], start, end)
 
 
 def draw_run(records: Sequence[Record], heading: str) -> str:
@@ -66,16 +66,16 @@ def draw_run(records: Sequence[Record], heading: str) -> str:
     ] or [("fine", f"Every invariant held in {len(records)} episodes.")]
     start = min(span.start for span in whole.spans)
     end = max(span.end for span in whole.spans)
-    return _picture(whole, heading, remarks, start, end, _RUN_SCALE)
+    return _render_svg(whole, heading, remarks, start, end, _RUN_SCALE)
 
 
-def _picture(
+def _render_svg(
     record: Record, heading: str, remarks: Sequence[tuple[str, str]], start: float, end: float, scale: float = 0.0
 ) -> str:
     width = min(max(_LEAST, scale * (end - start)), _MOST)
     scale = width / max(end - start, 0.001)
     top = 30 + 17 * len(remarks)
-    rows = list(_rows(record))
+    rows = list(_list_rows(record))
     bottom = top + _ROW * len(rows)
 
     def x(at: float) -> float:
@@ -94,14 +94,14 @@ def _picture(
         if number % 2 == 0:
             parts.append(f'<rect class="back" x="0" y="{y}" width="{_LEFT + width + 20:.0f}" height="{_ROW}"/>')
         parts.append(f'<text x="8" y="{y + 15}">{escape(name)}</text>')
-    parts += _axis(start, end, width, top, bottom, x)
+    parts += _render_axis(start, end, width, top, bottom, x)
     for number, (_, kind, spans) in enumerate(rows):
         written = 0.0
         for span in spans:
             if span.end >= start and span.start <= end:
-                bar, written = _bar(span, kind, x(span.start), x(span.end), top + _ROW * number, start, written)
+                bar, written = _render_bar(span, kind, x(span.start), x(span.end), top + _ROW * number, start, written)
                 parts.append(bar)
-    for two in _both_held(record):
+    for two in _find_two_holders(record):
         left = x(two.start)
         right = x(two.end)
         title = f"two gateways have {escape(two.what)} for {two.ms:.1f} ms"
@@ -123,9 +123,9 @@ def _picture(
     )
 
 
-def _rows(record: Record) -> Iterator[tuple[str, str, list[Span]]]:
+def _list_rows(record: Record) -> Iterator[tuple[str, str, list[Span]]]:
     """Yield name, class and spans of each row that is drawn, from top to bottom."""
-    for number, faults in enumerate(_apart(record.of(FAULT))):
+    for number, faults in enumerate(_split_overlapping(record.of(FAULT))):
         yield ("faults" if number == 0 else ""), "fault", faults
     for gateway in GATEWAYS:
         yield f"role of {gateway}", "role", record.of(lane(ROLE, gateway))
@@ -142,7 +142,7 @@ def _rows(record: Record) -> Iterator[tuple[str, str, list[Span]]]:
     yield "healing", "healing", record.of(WORKED)
 
 
-def _apart(spans: Sequence[Span]) -> list[list[Span]]:
+def _split_overlapping(spans: Sequence[Span]) -> list[list[Span]]:
     """Return spans in as many rows as it takes to keep them apart."""
     rows: list[list[Span]] = []
     for span in spans:
@@ -154,7 +154,9 @@ def _apart(spans: Sequence[Span]) -> list[list[Span]]:
     return rows or [[]]
 
 
-def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float, written: float) -> tuple[str, float]:
+def _render_bar(
+    span: Span, kind: str, left: float, right: float, y: int, start: float, written: float
+) -> tuple[str, float]:
     """Return a span's bar, and how far to the right its row has text now.
 
     :param written: how far it had.
@@ -184,21 +186,23 @@ def _bar(span: Span, kind: str, left: float, right: float, y: int, start: float,
     return f"<g><title>{escape(title)}</title>{drawn}</g>", written
 
 
-def _axis(start: float, end: float, width: float, top: int, bottom: int, x: Callable[[float], float]) -> Iterator[str]:
-    step = _step((end - start) * 90 / width)
+def _render_axis(
+    start: float, end: float, width: float, top: int, bottom: int, x: Callable[[float], float]
+) -> Iterator[str]:
+    step = _axis_step((end - start) * 90 / width)
     for number in range(math.floor((end - start) / step) + 1):
         at = x(start + number * step)
         yield f'<line class="grid" x1="{at:.1f}" x2="{at:.1f}" y1="{top}" y2="{bottom + 4}"/>'
         yield f'<text x="{at + 2:.1f}" y="{bottom + 18}">{number * step:g} s</text>'
 
 
-def _step(least: float) -> float:
+def _axis_step(least: float) -> float:
     """Return the next of 0.1, 0.2, 0.5, 1, 2, 5 and so on."""
     power = 10 ** math.floor(math.log10(max(least, 0.1)))
     return next(float(f"{factor * power:g}") for factor in (1, 2, 5, 10) if factor * power >= least - 1e-9)
 
 
-def _both_held(record: Record) -> Iterator[Span]:
+def _find_two_holders(record: Record) -> Iterator[Span]:
     first, other = (record.of(lane(HELD, gateway)) for gateway in GATEWAYS)
     for here in first:
         for other_span in other:

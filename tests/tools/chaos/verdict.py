@@ -70,25 +70,25 @@ def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
     :param earlier: the highest term of each gateway before it, see :func:`highest_terms`.
     """
     faults = record.of(FAULT)
-    struck = [fault for fault in faults if not _refused(fault).startswith("not done")]
+    struck = [fault for fault in faults if not _refusal_of(fault).startswith("not done")]
     kinds = [fault.what for fault in struck]
     at_active = any(fault.more.get("on") != "passive" for fault in struck)
-    stalled = _stalled(record)
+    stalled = _peer_had_stalled(record)
     allowed = bound(kinds, at_active, stalled, ArbiterUse(record.episode.more.get("arbiter", ArbiterUse.NONE)))
     since = max((fault.end for fault in faults), default=record.episode.start)
-    two_ms = _two_ms(record)
-    left_ms = _two_ms(record, since)
+    two_ms = _two_holders_ms(record)
+    left_ms = _two_holders_ms(record, since)
     if NOBODY_SERVES & set(kinds):
         counted_from = _both_started(record, since)
     else:
         counted_from = -math.inf if not at_active or apart(kinds) or len(kinds) < 2 else since
-    none_ms = _none_ms(record, counted_from)
+    none_ms = _no_holder_ms(record, counted_from)
     begun = max(counted_from, min((fault.start for fault in faults), default=-math.inf))
     no_write_ms = max([0.0, *((gap.end - max(gap.start, begun)) * 1000 for gap in record.of(NO_WRITE))])
     lost = sum(int(span.more["count"]) for span in record.of(LOST))
     worked = record.last(WORKED)
     converged_s = worked.ms / 1000 if worked is not None and worked.what == "in order" else None
-    violations = [*_term(record, earlier or {})]
+    violations = [*_check_term_growth(record, earlier or {})]
     if two_ms > allowed.two_ms:
         violations.append(
             Violation(
@@ -104,9 +104,9 @@ def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
                 f"{healed_ms(kinds):.0f}: they hear each other again",
             )
         )
-    violations += [*_deaf_to_signals(faults), *_served_twice(record, allowed)]
+    violations += [*_check_signal_handling(faults), *_check_duplicate_services(record, allowed)]
     if moves_nothing(kinds, at_active):
-        violations += _moved(record, allowed)
+        violations += _check_role_unmoved(record, allowed)
     if none_ms > allowed.none_ms:
         violations.append(
             Violation("none", f"no gateway answered for {none_ms:.0f} ms, bound {allowed.none_ms:.0f}: {allowed.why}")
@@ -136,11 +136,11 @@ def judge(record: Record, earlier: Mapping[str, int] | None = None) -> Verdict:
     return Verdict(case, len(struck), two_ms, none_ms, no_write_ms, lost, converged_s, allowed, tuple(violations))
 
 
-def _refused(fault: Span) -> str:
+def _refusal_of(fault: Span) -> str:
     return str(fault.more.get("refused", ""))
 
 
-def _stalled(record: Record) -> bool:
+def _peer_had_stalled(record: Record) -> bool:
     """Return whether a gateway remembered before the first fault that the other one had stood still, or did not say."""
     first = min((fault.start for fault in record.of(FAULT)), default=record.episode.end)
     stalls = [
@@ -152,14 +152,14 @@ def _stalled(record: Record) -> bool:
     return not stalls or any(stall is None or stall > 0 for stall in stalls)
 
 
-def _deaf_to_signals(faults: list[Span]) -> list[Violation]:
+def _check_signal_handling(faults: list[Span]) -> list[Violation]:
     """An agent that nothing has frozen ends when asked to; else a service manager kills it, without a hand-over."""
     frozen = {fault.more.get("gateway") for fault in faults if fault.what == "freeze_agent"}
     return [
         Violation("did_not_stop", f"{fault.what}: the agent of {fault.more.get('gateway')} did not end when asked")
         for fault in faults
-        if _refused(fault).startswith("not done")
-        and "'cluster', 'agent']' timed out" in _refused(fault)
+        if _refusal_of(fault).startswith("not done")
+        and "'cluster', 'agent']' timed out" in _refusal_of(fault)
         and fault.more.get("gateway") not in frozen
     ]
 
@@ -173,14 +173,14 @@ def _both_started(record: Record, since: float) -> float:
     return max((min(starts, default=since) for starts in answers), default=since)
 
 
-def _moved(record: Record, allowed: Bound) -> Iterator[Violation]:
+def _check_role_unmoved(record: Record, allowed: Bound) -> Iterator[Violation]:
     """What may cost nothing may not move the role either."""
     terms = {(each, span.more["term"]) for each in GATEWAYS for span in record.of(lane(ROLE, each), "active")}
     if len(terms) > 1:
         yield Violation("moved_for_nothing", f"the role moved {len(terms) - 1} times: {allowed.why}")
 
 
-def _served_twice(record: Record, allowed: Bound) -> Iterator[Violation]:
+def _check_duplicate_services(record: Record, allowed: Bound) -> Iterator[Violation]:
     here, other_spans = (
         [Interval(span.start, span.end) for span in record.of(lane(SERVED, each))] for each in GATEWAYS
     )
@@ -190,7 +190,7 @@ def _served_twice(record: Record, allowed: Bound) -> Iterator[Violation]:
         yield Violation("served_twice", text)
 
 
-def _two_ms(record: Record, since: float = float("-inf")) -> float:
+def _two_holders_ms(record: Record, since: float = float("-inf")) -> float:
     """Return for how long both kernels had one address, or two MACs answered for it, whichever was longer.
 
     :param since: only what of it was after this moment.
@@ -211,16 +211,16 @@ def _two_ms(record: Record, since: float = float("-inf")) -> float:
     return max([*overlaps, macs])
 
 
-def _none_ms(record: Record, since: float) -> float:
+def _no_holder_ms(record: Record, since: float) -> float:
     """Return the longest outage, or time in which neither kernel had an address, whichever was longer.
 
     :param since: only what of it was after this moment: the end of the last of several faults.
     """
     outages = [Interval(span.start, span.end) for span in record.of(NO_ANSWER)]
-    return max([0.0, *((end - max(start, since)) * 1000 for start, end in (*outages, *_unheld(record)))])
+    return max([0.0, *((end - max(start, since)) * 1000 for start, end in (*outages, *_find_holder_gaps(record)))])
 
 
-def _unheld(record: Record) -> Iterator[Interval]:
+def _find_holder_gaps(record: Record) -> Iterator[Interval]:
     """Yield when neither kernel had an address that one of them had before, in this episode."""
     holdings = [span for gateway in GATEWAYS for span in record.of(lane(HELD, gateway))]
     for address in {span.what for span in holdings}:
@@ -240,7 +240,7 @@ def highest_terms(record: Record) -> dict[str, int]:
     }
 
 
-def _term(record: Record, earlier: Mapping[str, int]) -> list[Violation]:
+def _check_term_growth(record: Record, earlier: Mapping[str, int]) -> list[Violation]:
     """A gateway's term only grows. (Two gateways may use one number: a term is number and gateway.)"""
     violations: list[Violation] = []
     for gateway in GATEWAYS:

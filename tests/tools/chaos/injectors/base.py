@@ -1,4 +1,4 @@
-"""What the deeds share: their form, whom they can strike, and programs that go on until they are ended."""
+"""The types of the fault injectors, and their helpers for power checks and background programs."""
 
 from __future__ import annotations
 
@@ -10,31 +10,31 @@ from sample_app.lab.postgres import ended
 
 from ..site import Site
 
-#: What is done to a site and a gateway; ``amount`` is from 0 to 1. A text that it returns says what was struck.
-Do = Callable[[Site, Gateway, float], object]
-#: Each kind's deed, and what undoes it.
-Deeds = dict[str, tuple[Do, Do]]
+#: Injects or undoes a fault on a gateway; ``amount`` is from 0 to 1. It may return a text that names what was hit.
+FaultAction = Callable[[Site, Gateway, float], object]
+#: By kind of fault: the action that injects it, and the action that undoes it.
+Injectors = dict[str, tuple[FaultAction, FaultAction]]
 
 
-def nothing(*_: object) -> None:
-    """Undo what is over when it is done."""
+def do_nothing(*_: object) -> None:
+    """The undo action of a fault that leaves nothing behind."""
 
 
 def require_power(site: Site, gateway: Gateway) -> None:
-    """Let nothing be done to a machine that is off.
+    """Refuse to inject a fault into a gateway without power.
 
-    :raises LabError: it is.
+    :raises LabError: the gateway is switched off.
     """
     if gateway in site.off:
         raise LabError(f"{gateway.node_name} has no power")
 
 
-def start_again(*names: str) -> Do:
+def start_again(*names: str) -> FaultAction:
     """Return what starts programs that have ended, see :meth:`Site.start_again`."""
     return lambda site, gateway, _: site.start_again(gateway, *names)
 
 
-def between(limits: tuple[float, float], amount: float) -> float:
+def interpolate(limits: tuple[float, float], amount: float) -> float:
     return limits[0] + (limits[1] - limits[0]) * amount
 
 

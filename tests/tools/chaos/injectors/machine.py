@@ -13,7 +13,7 @@ from tests.bench.data_lab import server_of
 
 from .. import clocks
 from ..site import Site
-from .base import Deeds, Do, end_programs, require_power, start
+from .base import FaultAction, Injectors, end_programs, require_power, start
 
 #: Steps of a wall clock, s.
 _STEPS = (-400 * 86400, -86400, -3600, -5, 5, 3600, 86400, 400 * 86400)
@@ -29,12 +29,12 @@ def _power_on(site: Site, gateway: Gateway, _: float) -> None:
         site.get_power(gateway)
 
 
-def _both(do: Do) -> Do:
-    def strike(site: Site, _: Gateway, amount: float) -> None:
+def _on_both_gateways(do: FaultAction) -> FaultAction:
+    def inject(site: Site, _: Gateway, amount: float) -> None:
         for gateway in site.lab.gateways:
             do(site, gateway, amount)
 
-    return strike
+    return inject
 
 
 def _shut_down(site: Site, gateway: Gateway, amount: float) -> None:
@@ -55,20 +55,20 @@ def _resume(site: Site, gateway: Gateway, _: float) -> None:
     site.resume(gateway)
 
 
-def _starve(site: Site, _: Gateway, amount: float) -> None:
+def _start_cpu_load(site: Site, _: Gateway, amount: float) -> None:
     # Each has a session of its own: where the kernel shares out processors by session, all together would be one.
     site.programs["starved"] = [start(sys.executable, "-c", "while True: pass") for _ in range(2 + round(amount * 6))]
 
 
-def _feed(site: Site, _: Gateway, _amount: float) -> None:
+def _end_cpu_load(site: Site, _: Gateway, _amount: float) -> None:
     end_programs(site, "starved")
 
 
-def _step(uid: int) -> Do:
+def _step_clock(uid: int) -> FaultAction:
     return lambda site, gateway, amount: clocks.step(gateway, uid, _STEPS[int(amount * (len(_STEPS) - 0.001))])
 
 
-def _step_back(uid: int) -> Do:
+def _reset_clock(uid: int) -> FaultAction:
     def back(site: Site, gateway: Gateway, _: float) -> None:
         if clocks.library() is not None:
             clocks.step(gateway, uid, 0)
@@ -79,7 +79,7 @@ def _step_back(uid: int) -> Do:
 def _fill_store(site: Site, gateway: Gateway, _: float) -> None:
     if not os.path.ismount(gateway.state):
         raise LabError("no disk of its own")
-    with _filler(gateway).open("wb", buffering=0) as file:
+    with _filler_path(gateway).open("wb", buffering=0) as file:
         for size in (1 << 20, 4096, 1):  # to the last byte
             try:
                 while True:
@@ -89,21 +89,21 @@ def _fill_store(site: Site, gateway: Gateway, _: float) -> None:
 
 
 def _empty_store(site: Site, gateway: Gateway, _: float) -> None:
-    _filler(gateway).unlink(missing_ok=True)
+    _filler_path(gateway).unlink(missing_ok=True)
     site.start_again(gateway, "agent")
 
 
-def _filler(gateway: Gateway) -> Path:
+def _filler_path(gateway: Gateway) -> Path:
     return gateway.state / "filler"
 
 
-INJECTORS: Deeds = {
+INJECTORS: Injectors = {
     "power_off": (_power_off, _power_on),
     "reboot": (_shut_down, _power_on),
-    "boot_both": (_both(_power_off), _both(_power_on)),
+    "boot_both": (_on_both_gateways(_power_off), _on_both_gateways(_power_on)),
     "pause": (_pause, _resume),
-    "starved": (_starve, _feed),
-    "clock_agent": (_step(AGENT_UID), _step_back(AGENT_UID)),
-    "clock_database": (_step(POSTGRES_UID), _step_back(POSTGRES_UID)),
+    "starved": (_start_cpu_load, _end_cpu_load),
+    "clock_agent": (_step_clock(AGENT_UID), _reset_clock(AGENT_UID)),
+    "clock_database": (_step_clock(POSTGRES_UID), _reset_clock(POSTGRES_UID)),
     "store_full": (_fill_store, _empty_store),
 }

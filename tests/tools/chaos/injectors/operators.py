@@ -7,7 +7,7 @@ import itertools
 from sample_app.lab import Gateway, join
 
 from ..site import Site, change_settings
-from .base import Deeds, nothing, require_power
+from .base import Injectors, do_nothing, require_power
 
 #: IP aliases that are added. What frames were built for once is kept: each time it is another one.
 _next_alias = itertools.cycle(f"10.0.0.{number}/24" for number in range(101, 200))
@@ -17,11 +17,11 @@ def _fail_over(site: Site, gateway: Gateway, _: float) -> None:
     gateway.call("failover")
 
 
-def _maintain(site: Site, gateway: Gateway, _: float) -> None:
+def _begin_maintenance(site: Site, gateway: Gateway, _: float) -> None:
     gateway.call("maintenance", on=True, duration_s=60)
 
 
-def _maintain_no_more(site: Site, gateway: Gateway, _: float) -> None:
+def _end_maintenance(site: Site, gateway: Gateway, _: float) -> None:
     if gateway.role() != "unreachable" and gateway.call("status")["node"]["maintenance_left_s"]:
         gateway.call("maintenance", on=False)
 
@@ -51,9 +51,9 @@ def _join(site: Site, gateway: Gateway, _: float) -> None:
         join(site.lab, newcomer, gateway.call("pairing_code")["code"])
 
 
-INJECTORS: Deeds = {
-    "failover": (_fail_over, nothing),
-    "maintenance": (_maintain, _maintain_no_more),
+INJECTORS: Injectors = {
+    "failover": (_fail_over, do_nothing),
+    "maintenance": (_begin_maintenance, _end_maintenance),
     "settings": (lambda site, gateway, _: add_alias(gateway), remove_alias),
     "leave": (_leave, _join),
 }

@@ -13,12 +13,12 @@ from sample_app.lab import Gateway, LabError
 from tests.etcd import LabArbiter
 
 from ..site import MONITOR, Site
-from .base import Deeds, Do, nothing, require_power, start_again
+from .base import FaultAction, Injectors, do_nothing, require_power, start_again
 from .operators import add_alias, remove_alias
 
 _KILL = signal.SIGKILL
 _STOP = signal.SIGSTOP
-_GO_ON = signal.SIGCONT
+_CONTINUE = signal.SIGCONT
 _TERM = signal.SIGTERM
 _REPLICATOR, _SERVICES, _FILES, _ARBITER = (
     f"flask_hsmx_cluster.{name}" for name in ("replication", "services", "files", "arbiter")
@@ -28,7 +28,7 @@ _MESSAGES, _CERTIFICATES, _FRAMES = (f"flask_hsmx_cluster.{name}" for name in ("
 _WEB = "gunicorn"
 
 
-def _agent(number: signal.Signals) -> Do:
+def _signal_agent(number: signal.Signals) -> FaultAction:
     def send(site: Site, gateway: Gateway, _: float) -> None:
         require_power(site, gateway)
         if gateway.agent is not None and gateway.agent.poll() is None:
@@ -39,11 +39,11 @@ def _agent(number: signal.Signals) -> Do:
 
 def _thaw(site: Site, gateway: Gateway, _: float) -> None:
     if gateway.agent is not None and gateway not in site.paused:
-        site.signal([gateway.agent.pid], _GO_ON)
+        site.signal([gateway.agent.pid], _CONTINUE)
 
 
 def _stop_agent(site: Site, gateway: Gateway, amount: float) -> None:
-    _agent(_TERM)(site, gateway, amount)
+    _signal_agent(_TERM)(site, gateway, amount)
     site.start_again(gateway, "agent")
 
 
@@ -55,30 +55,30 @@ def _restart_agent(site: Site, gateway: Gateway, _: float) -> None:
         gateway.agent.wait(15)
 
 
-def _kill(words: str) -> tuple[Do, Do]:
+def _kill(pattern: str) -> tuple[FaultAction, FaultAction]:
     """Its parent starts it again."""
-    return _send(words, _KILL), nothing
+    return _signal_processes(pattern, _KILL), do_nothing
 
 
-def _freeze(words: str) -> tuple[Do, Do]:
-    return _send(words, _STOP), _send(words, _GO_ON)
+def _freeze(pattern: str) -> tuple[FaultAction, FaultAction]:
+    return _signal_processes(pattern, _STOP), _signal_processes(pattern, _CONTINUE)
 
 
-def _send(words: str, number: signal.Signals) -> Do:
+def _signal_processes(pattern: str, number: signal.Signals) -> FaultAction:
     def send(site: Site, gateway: Gateway, _: float) -> None:
-        if number is _GO_ON:
+        if number is _CONTINUE:
             if gateway not in site.paused:
-                site.signal(site.pids(gateway, words), number)
+                site.signal(site.pids(gateway, pattern), number)
             return
-        pids = site.pids(gateway, words)
+        pids = site.pids(gateway, pattern)
         if not pids:
-            raise LabError(f"{words} does not run on {gateway.node_name}")
+            raise LabError(f"{pattern} does not run on {gateway.node_name}")
         site.signal(pids, number)
 
     return send
 
 
-def _any_process(site: Site, gateway: Gateway, amount: float) -> str:
+def _kill_any_process(site: Site, gateway: Gateway, amount: float) -> str:
     """Kill one of all that run on a gateway."""
     require_power(site, gateway)
     processes = gateway.namespace.processes()
@@ -87,7 +87,7 @@ def _any_process(site: Site, gateway: Gateway, amount: float) -> str:
     return processes[pid]
 
 
-def _short_lived(words: str, ask: Callable[[Gateway], object]) -> Do:
+def _kill_short_lived_process(pattern: str, ask: Callable[[Gateway], object]) -> FaultAction:
     """Have an agent start a process that ends by itself, and kill it before that."""
 
     def kill(site: Site, gateway: Gateway, _: float) -> None:
@@ -96,14 +96,14 @@ def _short_lived(words: str, ask: Callable[[Gateway], object]) -> Do:
         with ThreadPoolExecutor(1) as pool:
             pending = pool.submit(ask, gateway)
             while not pending.done():
-                pids = [pid for each in site.lab.gateways for pid in site.pids(each, words)]
+                pids = [pid for each in site.lab.gateways for pid in site.pids(each, pattern)]
                 site.signal(pids, _KILL)
                 killed = killed or bool(pids)
                 time.sleep(0.002)
         with contextlib.suppress(ClusterError):  # which says that it was killed
             pending.result()
         if not killed:
-            raise LabError(f"{words} did not run on {gateway.node_name}")
+            raise LabError(f"{pattern} did not run on {gateway.node_name}")
 
     return kill
 
@@ -114,10 +114,10 @@ def _etcd(site: Site) -> LabArbiter:
     return site.arbiter
 
 
-INJECTORS: Deeds = {
-    "kill_agent": (_agent(_KILL), start_again("agent")),
-    "freeze_agent": (_agent(_STOP), _thaw),
-    "stop_agent": (_stop_agent, nothing),
+INJECTORS: Injectors = {
+    "kill_agent": (_signal_agent(_KILL), start_again("agent")),
+    "freeze_agent": (_signal_agent(_STOP), _thaw),
+    "stop_agent": (_stop_agent, do_nothing),
     "restart_agent": (_restart_agent, start_again("agent")),
     "kill_replicator": _kill(_REPLICATOR),
     "freeze_replicator": _freeze(_REPLICATOR),
@@ -125,11 +125,17 @@ INJECTORS: Deeds = {
     "freeze_services": _freeze(_SERVICES),
     "kill_files": _kill(_FILES),
     "freeze_files": _freeze(_FILES),
-    "kill_messages": (_short_lived(_MESSAGES, lambda gateway: gateway.call("notify_test", name=MONITOR.name)), nothing),
-    "kill_certificates": (_short_lived(_CERTIFICATES, lambda gateway: gateway.call("renewal_look")), nothing),
-    "kill_frames": (_short_lived(_FRAMES, add_alias), remove_alias),
-    "kill_any": (_any_process, start_again("database", "agent", "web", "https", "sshd")),
-    "kill_web": (_send(_WEB, _KILL), start_again("web")),
+    "kill_messages": (
+        _kill_short_lived_process(_MESSAGES, lambda gateway: gateway.call("notify_test", name=MONITOR.name)),
+        do_nothing,
+    ),
+    "kill_certificates": (
+        _kill_short_lived_process(_CERTIFICATES, lambda gateway: gateway.call("renewal_look")),
+        do_nothing,
+    ),
+    "kill_frames": (_kill_short_lived_process(_FRAMES, add_alias), remove_alias),
+    "kill_any": (_kill_any_process, start_again("database", "agent", "web", "https", "sshd")),
+    "kill_web": (_signal_processes(_WEB, _KILL), start_again("web")),
     "freeze_web": _freeze(_WEB),
     "kill_arbiter": _kill(_ARBITER),
     "kill_etcd": (lambda site, gateway, _: _etcd(site).kill(), lambda site, gateway, _: _etcd(site).start()),

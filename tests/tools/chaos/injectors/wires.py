@@ -7,7 +7,7 @@ import sys
 from sample_app.lab import Gateway
 
 from ..site import Site
-from .base import Deeds, Do, begin_program, between, end_programs
+from .base import FaultAction, Injectors, begin_program, end_programs, interpolate
 
 #: Loss at least and at most, %; delays of a slow cable likewise, ms, the least and what is added at random.
 _LOSS = (5, 25)
@@ -15,32 +15,32 @@ _DELAY = (1, 30)
 _JITTER = (5, 60)
 
 
-def _cable(verb: str, *arguments: str) -> Do:
+def _cable(verb: str, *arguments: str) -> FaultAction:
     return lambda site, gateway, _: getattr(site.lab.faults, verb)(gateway, *arguments)
 
 
-def _both_ways(*cables: str) -> tuple[Do, Do]:
+def _cut_both_ways(*cables: str) -> tuple[FaultAction, FaultAction]:
     def cut(site: Site, gateway: Gateway, _: float) -> None:
         for cable in cables:
             for direction in ("out", "in"):
                 site.lab.faults.cut(gateway, cable, direction)
 
-    def mend(site: Site, gateway: Gateway, _: float) -> None:
+    def reconnect(site: Site, gateway: Gateway, _: float) -> None:
         for cable in cables:
             site.lab.faults.mend(gateway, cable)
 
-    return cut, mend
+    return cut, reconnect
 
 
-def _part(site: Site, gateway: Gateway, amount: float) -> None:
+def _partition(site: Site, gateway: Gateway, amount: float) -> None:
     """Nothing passes between the two, and both reach the guests."""
-    _both_ways("sync", "backup")[0](site, gateway, amount)
+    _cut_both_ways("sync", "backup")[0](site, gateway, amount)
     site.lab.faults.isolate()
 
 
-def _join(site: Site, gateway: Gateway, amount: float) -> None:
+def _end_partition(site: Site, gateway: Gateway, amount: float) -> None:
     site.lab.faults.isolate(False)
-    _both_ways("sync", "backup")[1](site, gateway, amount)
+    _cut_both_ways("sync", "backup")[1](site, gateway, amount)
 
 
 def _wrong_vlan(site: Site, gateway: Gateway, _: float) -> None:
@@ -56,21 +56,21 @@ def _right_vlan(site: Site, gateway: Gateway, _: float) -> None:
 
 
 def _delay(site: Site, _: Gateway, amount: float) -> None:
-    least = between(_DELAY, amount)
+    least = interpolate(_DELAY, amount)
     program = (sys.executable, "-m", "tests.tools.chaos.delay_line", site.lab.switch.name, "sync")
-    begin_program(site, "delay", *program, str(least), str(least + between(_JITTER, amount)))
+    begin_program(site, "delay", *program, str(least), str(least + interpolate(_JITTER, amount)))
     for each in site.lab.gateways:
         site.lab.faults.cut(each, "sync", "out")
 
 
-def _delay_no_more(site: Site, _: Gateway, _amount: float) -> None:
+def _end_delay(site: Site, _: Gateway, _amount: float) -> None:
     if site.programs.get("delay"):
         for each in site.lab.gateways:
             site.lab.faults.mend(each, "sync")
     end_programs(site, "delay")
 
 
-def _deceive(site: Site, *_: object) -> None:
+def _start_hostile_guest(site: Site, *_: object) -> None:
     names = [each.namespace.name for each in site.lab.gateways]
     program = (
         sys.executable,
@@ -83,21 +83,21 @@ def _deceive(site: Site, *_: object) -> None:
     begin_program(site, "hostile_guest", *program)
 
 
-def _deceive_no_more(site: Site, *_: object) -> None:
+def _stop_hostile_guest(site: Site, *_: object) -> None:
     end_programs(site, "hostile_guest")
 
 
-INJECTORS: Deeds = {
+INJECTORS: Injectors = {
     "pull_lan": (_cable("pull", "lan"), _cable("plug", "lan")),
     "pull_sync": (_cable("pull", "sync"), _cable("plug", "sync")),
     "pull_backup": (_cable("pull", "backup"), _cable("plug", "backup")),
-    "cut_lan": _both_ways("lan"),
+    "cut_lan": _cut_both_ways("lan"),
     "cut_lan_out": (_cable("cut", "lan", "out"), _cable("mend", "lan")),
     "cut_lan_in": (_cable("cut", "lan", "in"), _cable("mend", "lan")),
     "cut_sync_out": (_cable("cut", "sync", "out"), _cable("mend", "sync")),
     "cut_sync_in": (_cable("cut", "sync", "in"), _cable("mend", "sync")),
-    "cut_links": _both_ways("sync", "backup"),
-    "partition": (_part, _join),
+    "cut_links": _cut_both_ways("sync", "backup"),
+    "partition": (_partition, _end_partition),
     "ipv6_off": (
         lambda site, gateway, _: site.lab.faults.ipv6(gateway, False),
         lambda site, gateway, _: site.lab.faults.ipv6(gateway, True),
@@ -112,9 +112,9 @@ INJECTORS: Deeds = {
         lambda site, gateway, _: site.lab.faults.isolate(False),
     ),
     "loss": (
-        lambda site, gateway, amount: site.lab.faults.loss(between(_LOSS, amount)),
+        lambda site, gateway, amount: site.lab.faults.loss(interpolate(_LOSS, amount)),
         lambda site, gateway, _: site.lab.faults.loss(0),
     ),
-    "delay": (_delay, _delay_no_more),
-    "hostile_guest": (_deceive, _deceive_no_more),
+    "delay": (_delay, _end_delay),
+    "hostile_guest": (_start_hostile_guest, _stop_hostile_guest),
 }
