@@ -25,7 +25,7 @@ class OutageJson(TypedDict):
 
 @named("Incident")
 class IncidentSummary(TypedDict):
-    """``kind``, ``node`` and ``text`` are those of its main event. A mark stands for ``more`` incidents near it."""
+    """An incident, described by its main event. ``more`` counts nearby incidents that share its timeline mark."""
 
     id: str
     at: str
@@ -66,7 +66,7 @@ class GapJson(TypedDict):
 
 
 class IncidentList(TypedDict):
-    """``before`` asks for the next page; it is None on the last one."""
+    """One page of incidents. ``before`` is the cursor of the next page, or None on the last page."""
 
     marks: list[IncidentSummary]
     last_failover: IncidentSummary | None
@@ -76,7 +76,7 @@ class IncidentList(TypedDict):
 
 
 class History(IncidentList):
-    """``problem`` says why records of the other gateway may be missing."""
+    """Both gateways' roles and incidents. ``problem`` says why records of the peer may be missing."""
 
     span: str
     since: str
@@ -95,7 +95,10 @@ class IncidentEvent(EventJson):
 
 
 class IncidentDetails(IncidentSummary):
-    """``clock`` is the name of the gateway on whose clock all times are. ``previous`` and ``next`` are incident ids."""
+    """An incident with its events.
+
+    ``clock`` names the gateway whose clock all times refer to. ``previous`` and ``next`` are incident ids.
+    """
 
     events: list[IncidentEvent]
     omitted: int

@@ -31,7 +31,7 @@ Table = Literal["event", "sample"]
 FILE_NAME = "history.sqlite"
 #: Rows kept for each gateway. The samples last 32 days, at one a minute.
 MAX_ROWS: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
-#: Gateways whose rows are kept: both members and the last one that was replaced.
+#: The number of gateways whose rows are stored: both members, and the most recently replaced gateway.
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
@@ -73,7 +73,7 @@ class ArchivedEvent(TypedDict):
 
 
 def to_event_json(event: ArchivedEvent) -> EventJson:
-    """Return an event in its present form. Those of version 0.1 name no user."""
+    """Convert a stored event to the current JSON format. Events of version 0.1 have no user."""
     return {
         "id": event["id"],
         "at": event["at"],
@@ -118,14 +118,14 @@ class EventHeader(NamedTuple):
 
     @property
     def link(self) -> str:
-        """The event's name on both gateways."""
+        """The id of the event in URLs, which is the same on both gateways."""
         return f"{self.node[:8]}-{self.id}"
 
 
 class RecordedCluster(NamedTuple):
     """The cluster whose history the file holds.
 
-    :param after: the last event of this gateway, ``node``, from before it came to that cluster.
+    :param after: id of the last event that this gateway, ``node``, recorded before it joined that cluster.
     """
 
     cluster: str = ""
@@ -134,14 +134,16 @@ class RecordedCluster(NamedTuple):
 
 
 class Archive:
-    """Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
+    """The SQLite file with both gateways' events and samples.
+
+    Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
 
     Every method raises :class:`RequestRefused` if the file cannot be used, for example on a full disk.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.changes = 0  #: rises with each write that can change the timeline; most samples do not
+        self.changes = 0  #: counts the writes that can change the timeline; most samples cannot
         self._lock = threading.Lock()
 
     def add(
@@ -175,7 +177,7 @@ class Archive:
             self._run_with_recovery(write)
 
     def rewind(self, table: Table, node: str, newest: int) -> None:
-        """Drop the rows after an id: the gateway's own file was restored from a backup, and it uses the ids again."""
+        """Delete a gateway's rows after an id. A gateway that was restored from a backup reuses those ids."""
         self._fetch_rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
 
@@ -185,7 +187,7 @@ class Archive:
         )
 
     def enter_cluster(self, cluster: RecordedCluster, drop: bool) -> None:
-        """Store the present cluster. ``drop``: the file holds another cluster's history."""
+        """Store the current cluster. With ``drop``, delete the history of the previous cluster."""
 
         def write(db: sqlite3.Connection) -> None:
             if drop:
@@ -200,7 +202,7 @@ class Archive:
         """Return id and time of a gateway's last row; zeros if it has none."""
         return self._run_with_recovery(lambda db: _fetch_newest(db, table, node))
 
-    def newest_ids(self, node: str) -> dict[str, int]:
+    def get_newest_ids(self, node: str) -> dict[str, int]:
         """Return the id of a gateway's last row, by table."""
         return self._run_with_recovery(lambda db: {table: _fetch_newest(db, table, node)[0] for table in MAX_ROWS})
 
@@ -213,7 +215,7 @@ class Archive:
         return self._run_with_recovery(lambda db: list(map(EventHeader._make, db.execute(query))))
 
     def bodies(self, headers: Iterable[EventHeader]) -> dict[EventHeader, ArchivedEvent]:
-        """Return events with their texts, as their gateway lists them."""
+        """Return the full events, with their texts."""
         query = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?"
         requested = list(headers)
         return self._run_with_recovery(
@@ -225,7 +227,7 @@ class Archive:
         )
 
     def events_after(self, node: str, after: int, max_bytes: int) -> list[ArchivedEvent]:
-        """Return a gateway's events after an id, oldest first, as many as fit."""
+        """Return a gateway's events after an id, oldest first, up to a size limit."""
 
         def read(db: sqlite3.Connection) -> list[ArchivedEvent]:
             events = []
@@ -270,7 +272,7 @@ class Archive:
                 try:
                     return self._transaction(work)
                 except (sqlite3.DatabaseError, ValueError, TypeError) as error:
-                    if not _is_damage(error):
+                    if not _is_corruption(error):
                         raise
                     log.warning("The history file %s is damaged and is created again: %s", self.path, error)
                 for path in (self.path.with_name(f"{self.path.name}-journal"), self.path):
@@ -315,12 +317,12 @@ def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
 
 
 def _parse_event(body: str) -> ArchivedEvent:
-    """Versions 0.1 and 0.2 have stored values of database rows in the texts; they are removed."""
+    """Parse a stored event, and remove the database row values that versions 0.1 and 0.2 put in its texts."""
     event: ArchivedEvent = restored(*json.loads(body))
     return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(line) for line in event["evidence"]]}
 
 
-def _is_damage(error: Exception) -> bool:
-    """Tell bad content from a disk that is full, read-only or failing; those have error codes of their own."""
+def _is_corruption(error: Exception) -> bool:
+    """Return whether an error means a corrupt file, and not a full, read-only or failing disk."""
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
     return code in (sqlite3.SQLITE_ERROR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)

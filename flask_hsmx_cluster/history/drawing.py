@@ -10,14 +10,14 @@ from ..core.i18n.translate import format_time, local_time
 from . import text
 from .api import GapJson, GraphPoint, Graphs, History, PeriodJson
 
-#: The narrowest period that is drawn, percent. A gateway that was off for a minute must not vanish.
+#: Minimum width of a bar, percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
-#: The lowest top of each graph's scale, so that noise does not look like trouble.
+#: Minimum of each graph's upper limit, so that noise does not look like a fault.
 _MIN_SCALE = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
 
 
 class Tick(NamedTuple):
-    """A label of the time axis. A ``minor`` one is hidden on a phone."""
+    """A label of the time axis. ``minor`` labels are hidden on small screens."""
 
     x: float
     label: str
@@ -25,7 +25,7 @@ class Tick(NamedTuple):
 
 
 class Bar(NamedTuple):
-    """A period on the strip."""
+    """A rectangle that shows one period on the role timeline."""
 
     state: str
     since: str
@@ -35,7 +35,7 @@ class Bar(NamedTuple):
 
 
 class Axis:
-    """The time axis of the strip or of the graphs."""
+    """The time axis of the role timeline or of the graphs."""
 
     def __init__(self, reply: History | Graphs) -> None:
         self._span = reply["span"]
@@ -47,7 +47,7 @@ class Axis:
         return round(100 * (seconds - self._since) / (self._until - self._since), 2)
 
     def ticks(self) -> list[Tick]:
-        """Return round times of the reader's zone."""
+        """Return the axis labels, at round times in the user's time zone."""
         start = local_time(self._since).replace(minute=0, second=0, microsecond=0)
         if self._span == "hour":  # counted in seconds, because local times repeat when summer time ends
             times = [start.timestamp() + 600 * count for count in range(13)]
@@ -63,7 +63,7 @@ class Axis:
     def bars(self, periods: list[PeriodJson]) -> list[Bar]:
         """Return a lane's bars, the short ones last so that they are on top.
 
-        The present one reaches the edge, so that an open page has nothing new to load as it grows.
+        The current bar reaches the edge, so that an open page has nothing new to load as it grows.
         """
         ends = [*(period["until"] for period in periods[:-1]), None]
         bars = [
@@ -84,7 +84,7 @@ class Axis:
 
 
 class Graph(NamedTuple):
-    """One metric. The paths are in a box of 100 by 100.
+    """The SVG data of one metric's graph, in a box of 100 by 100.
 
     :param mean: the path of the line; ``peaks``: the path of the area up to each step's maximum.
     :param scale: the labels of the top and of the middle.
@@ -112,7 +112,7 @@ def draw_graphs(reply: Graphs) -> list[Graph]:
         for run in _split_at_gaps(points, reply["step_s"]):
             edges = [_to_timestamp(point["at"]) for point in run]
             xs = [axis.x(at) for at in (*edges, edges[-1] + reply["step_s"])]
-            mean += f"M{xs[0]} {_to_y(run[0]['mean'], top)}{_draw_steps(run, xs, 'mean', top)}"
+            mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_draw_steps(run, xs, 'mean', top)}"
             peaks += f"M{xs[0]} 100{_draw_steps(run, xs, 'max', top)}V100Z"
         scale = text.format_metric(name, top), text.format_metric(name, top / 2)
         graphs.append(Graph(name, title, hint, mean, peaks, scale, text.summarize_metric(name, points)))
@@ -130,15 +130,15 @@ def _split_at_gaps(points: list[GraphPoint], step_s: int) -> list[list[GraphPoin
 
 
 def _draw_steps(run: list[GraphPoint], xs: list[float], key: Literal["mean", "max"], top: float) -> str:
-    return "".join(f"V{_to_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
+    return "".join(f"V{_scale_to_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
 
 
-def _to_y(value: float, top: float) -> float:
+def _scale_to_y(value: float, top: float) -> float:
     return round(100 - 100 * value / top, 1)
 
 
 def _round_up_scale(name: str, highest: float) -> float:
-    """Return a round value that is at least the highest one."""
+    """Round the highest value up to a round number for the top of the scale."""
     highest = max(highest, _MIN_SCALE[name])
     if name.endswith("bytes"):
         return float(1 << (ceil(highest) - 1).bit_length())

@@ -12,14 +12,14 @@ from typing import NamedTuple
 from ..core.decision import reasons
 from .api import GapJson
 from .archive import ArchivedEvent, EventHeader
-from .timeline import MAX_HANDOVER_S, Point, iso, outage_of
+from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
 
-#: A shorter time is the outage of a failover, or an error of the clocks, s.
+#: Minimum duration of a listed gap, s. Shorter gaps are normal failovers or clock errors.
 MIN_DURATION_S = 5.0
 
 
 class Lane(NamedTuple):
-    """A gateway's changes of state.
+    """One gateway's row in the timeline: its state changes over time.
 
     :param recorded_until: the time of its own last record. Its later states are only what the other gateway heard.
     :param member: it belongs to the cluster now. A former member's lane only tells when it was active.
@@ -60,21 +60,25 @@ class Gap:
 
 
 def find_gaps(lanes: Sequence[Lane], events: Sequence[EventHeader]) -> list[Gap]:
-    """Return the gaps by the lanes alone, oldest first. ``events`` are in order."""
+    """Return the periods without an active gateway, oldest first. ``events`` must be sorted by time."""
     takeovers = [event for event in events if event.kind in ("active", "announced")]
-    return [replace(gap, ending=_find_ending(gap, takeovers)) for gap in _scan(lanes) if gap.is_long(math.inf)]
+    return [
+        replace(gap, ending=_find_gap_end_events(gap, takeovers))
+        for gap in _scan_for_gaps(lanes)
+        if gap.is_long(math.inf)
+    ]
 
 
 def correct_gaps(gaps: Sequence[Gap], bodies: Mapping[EventHeader, ArchivedEvent]) -> Iterator[Gap]:
-    """Yield the gaps without the time in which the virtual IPs answered although no agent recorded it."""
+    """Yield the gaps, shortened by the time in which the virtual IPs still answered without a running agent."""
     for gap in gaps:
         if any(reasons.is_due_to(bodies[event]["text"], reasons.RESUMED) for event in gap.ending if event in bodies):
             continue
-        outage = outage_of([event for event in gap.ending if event.kind == "announced"], bodies)
+        outage = find_outage([event for event in gap.ending if event.kind == "announced"], bodies)
         yield replace(gap, since=max(gap.since, gap.until - outage["ms"] / 1000)) if outage else gap
 
 
-def _scan(lanes: Sequence[Lane]) -> Iterator[Gap]:
+def _scan_for_gaps(lanes: Sequence[Lane]) -> Iterator[Gap]:
     changes: dict[float, dict[int, str]] = {}
     for index, lane in enumerate(lanes):
         for at, state in lane.points:
@@ -94,6 +98,6 @@ def _scan(lanes: Sequence[Lane]) -> Iterator[Gap]:
             silent = set()
 
 
-def _find_ending(gap: Gap, takeovers: Sequence[EventHeader]) -> tuple[EventHeader, ...]:
+def _find_gap_end_events(gap: Gap, takeovers: Sequence[EventHeader]) -> tuple[EventHeader, ...]:
     first = bisect_left(takeovers, gap.until - MAX_HANDOVER_S, key=attrgetter("at"))
     return tuple(event for event in takeovers[first : first + 2] if event.at <= gap.until + MIN_DURATION_S)

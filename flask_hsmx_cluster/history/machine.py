@@ -15,7 +15,7 @@ from ..version import PROTOCOL, __version__
 UNIT = "hsmx-cluster-agent"
 JOURNAL_LINES = 3000
 #: Limit of a log, bytes of JSON.
-LOG_BYTES = 200_000
+MAX_LOG_BYTES = 200_000
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
 
@@ -73,6 +73,6 @@ def tail(lines: list[str]) -> list[str]:
     """Return the last lines that fit into the limit."""
     size = 0
     for count, line in enumerate(reversed(lines)):
-        if (size := size + len(json.dumps(line))) > LOG_BYTES:
+        if (size := size + len(json.dumps(line))) > MAX_LOG_BYTES:
             return lines[len(lines) - count :]
     return lines

@@ -27,22 +27,22 @@ from .recorder import SAMPLE_INTERVAL_S, Recorder
 from .timeline import Incident, Point, Record, iso
 
 COPY_JOB = "copy history"
-#: Period of copying while rows are left, and while the agent has just started, s.
+#: Interval of the copy job after startup, and while the peer has more rows to copy, s.
 CATCH_UP_INTERVAL_S = 5.0
 #: Pages copied in one run of the job.
 PAGES_PER_RUN = 10
-#: A reader makes the job run at once if the copy is older than this, s.
+#: A history request triggers the copy job if the last copy is older than this, s.
 MAX_COPY_AGE_S = 10.0
 #: Limits of the events in one incident: their number, and their characters.
 MAX_INCIDENT_EVENTS = 300
 MAX_INCIDENT_SIZE = 120_000
-#: The latest times without an active gateway that are listed.
+#: Maximum number of listed periods without an active gateway; the newest are listed.
 MAX_GAPS = 100
 _NO_RECORD = Record((), (), 0.0)
 
 
 class _Timeline(NamedTuple):
-    """The part of the history that changes only with a new record.
+    """The cached part of the history, which changes only when a new record is stored.
 
     :param lanes: by a member's id and name.
     """
@@ -53,7 +53,10 @@ class _Timeline(NamedTuple):
 
 
 class HistoryManager(Manager):
-    """:param wake: runs a job now."""
+    """Records samples, copies the peer's history, and answers history requests.
+
+    :param wake: runs a job now.
+    """
 
     def __init__(
         self,
@@ -96,10 +99,10 @@ class HistoryManager(Manager):
         self._has_backlog = False
         self._has_backlog = not self._recorder.copy_own_events(pages)
         peer = self._heartbeat.snapshot()["peer"]
-        self._problem = self._copy_peer(peer, pages) if peer else ""
+        self._problem = self._copy_peer_history(peer, pages) if peer else ""
         return self._problem or ("rows are left" if self._has_backlog else "complete")
 
-    def _copy_peer(self, peer: PeerStatus, pages: int) -> str:
+    def _copy_peer_history(self, peer: PeerStatus, pages: int) -> str:
         if peer["role"] == "unknown":
             return _describe_unreachable(peer)
         try:
@@ -116,7 +119,7 @@ class HistoryManager(Manager):
         return ""
 
     def refresh(self, wait: bool = False) -> str:
-        """Bring the file up to date for a reader. Return why rows of the other gateway may be missing, or "".
+        """Update the history file before it is read. Return why rows of the peer may be missing, or "".
 
         :param wait: ask the other gateway now if it is heard, instead of leaving that to the job.
         """
@@ -135,7 +138,7 @@ class HistoryManager(Manager):
         return self._problem
 
     def gateways(self) -> list[tuple[str, str]]:
-        """Return id and name of the members, in the same order on both."""
+        """Return id and name of each member, in the same order on both gateways."""
         settings = self._cluster.settings()
         if settings is None:
             return [(self._cluster.node_id, self._config.node_name)]
@@ -145,14 +148,14 @@ class HistoryManager(Manager):
 
     @handles(api.GetHistory)
     def get_history(self, request: api.GetHistory) -> api.History:
-        """It never waits for the other gateway."""
+        """Return roles and incidents from the local file, without waiting for the peer."""
         span = request.span
         limit = request.limit
         before = request.before
         problem = self.refresh()
         now = time.time()
         window = SPANS[span].window(now)
-        with self._read_lock:  # many open pages ask for the same, and one computes it
+        with self._read_lock:  # concurrent requests share one computed result
             key = self.archive.changes, len(self._recorder.pending), window, self.gateways(), limit, before
             if span not in self._timelines or self._timelines[span][0] != key:
                 self._timelines[span] = key, self._build_timeline(*window, limit, before or math.inf)
@@ -179,7 +182,7 @@ class HistoryManager(Manager):
         bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
         incidents = [incident for incident in timeline.group_incidents(events) if since <= incident.lead.at < until]
         return _Timeline(
-            {(node, name): timeline.visible_part(lanes[node].points, since, until) for node, name in members},
+            {(node, name): timeline.clip_lane(lanes[node].points, since, until) for node, name in members},
             list(gaps.correct_gaps(candidates, bodies)),
             self._list_incidents(incidents, until - since, limit, before),
         )

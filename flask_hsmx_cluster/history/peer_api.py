@@ -25,7 +25,7 @@ class NewestIds(TypedDict):
 
 
 class HistoryPage(TypedDict):
-    """``received`` and ``sent`` are the times of request and reply, on the sender's clock."""
+    """A page of events and samples. ``received`` and ``sent`` time the request and reply on the sender's clock."""
 
     newest: NewestIds
     events: Annotated[list[ArchivedEvent], max_length(MAX_ROWS["event"])]

@@ -23,18 +23,22 @@ from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 SAMPLE_INTERVAL_S = 60.0
 #: A longer pause between two samples means that the agent did not run, s.
 MAX_SAMPLE_GAP_S = 150.0
-#: At least one sample in this time is an edge, s. It corrects a lane after the clock was set.
+#: A sample is marked as an edge (a possible role change) at least this often, s. That corrects the timeline after a
+#: clock step.
 EDGE_INTERVAL_S = 3600.0
-#: Samples that wait in memory while the disk is full.
-MAX_PENDING = 1440
+#: Maximum number of samples buffered in memory while the disk is full.
+MAX_PENDING_SAMPLES = 1440
 #: Size limit of the events in one reply to the other gateway.
 MAX_PAGE_BYTES = 150_000
-#: Events read from the node store at once; it is locked meanwhile.
+#: Events read from the node store in one batch. The store is locked during the read.
 STORE_PAGE_EVENTS = 100
 
 
 class Recorder:
-    """Thread-safe. No lock is held while the other gateway is asked."""
+    """Writes both gateways' events and samples to the archive.
+
+    Thread-safe. No lock is held during a request to the peer.
+    """
 
     def __init__(self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, archive: Archive) -> None:
         self._cluster = cluster
@@ -47,17 +51,18 @@ class Recorder:
         self._sampled_at = 0.0  # boot time
         self._edge_at = 0.0  # boot time
         self._event_count = -1  # the node store's count of events at the last sample
-        self._copied_at_counts = (-1, -1)  # that count, and the archive's, when all own events were in the archive
+        # The event count of the node store and the change count of the archive at the last complete copy.
+        self._copied_at_counts = (-1, -1)
         # this gateway's id, and the last event from before it had that id
         self._node = ""
         self._last_inherited_id = 0
-        self._recorded_cluster: RecordedCluster | None = None  # as in the archive
-        self.pending: deque[Sample] = deque(maxlen=MAX_PENDING)
+        self._recorded_cluster: RecordedCluster | None = None  # cached from the archive
+        self.pending: deque[Sample] = deque(maxlen=MAX_PENDING_SAMPLES)
 
     # This gateway ---------------------------------------------------------------------------------------
 
     def sample(self, snapshot: Snapshot, only_changes: bool = False) -> None:
-        """Store the state in a snapshot of the heartbeat.
+        """Store a sample of this gateway's state, taken from a heartbeat snapshot.
 
         :param only_changes: store it only if a role or the event log has changed since the last sample.
         """
@@ -115,11 +120,11 @@ class Recorder:
         return number, at
 
     def copy_own_events(self, pages: int) -> bool:
-        """Copy new events from the node store. Return whether none is left."""
+        """Copy new events from the node store to the archive. Return whether all are copied."""
         node = self._cluster.node_id
         recorded = self._store.recorded
-        self._follow_identity()
-        former = self._follow_cluster()
+        self._handle_node_id_change()
+        former = self._handle_cluster_change()
         if (recorded, self._archive.changes) == self._copied_at_counts:
             return True
         after = max(self._archive.newest("event", node)[0], self._last_inherited_id, former)
@@ -137,8 +142,8 @@ class Recorder:
         self._copied_at_counts = recorded, self._archive.changes
         return True
 
-    def _follow_identity(self) -> None:
-        """Drop the original's rows when a cloned disk gets its own id. It may join the original, which has them all."""
+    def _handle_node_id_change(self) -> None:
+        """Drop the inherited rows when a cloned disk gets a new node id, so that a join does not duplicate them."""
         with self._lock:
             node = self._cluster.node_id
             if self._node not in ("", node):
@@ -147,21 +152,21 @@ class Recorder:
                     self._archive.rewind(table, self._node, 0)
             self._node = node
 
-    def _follow_cluster(self) -> int:
-        """Restart the history in another cluster. Return this gateway's last event of a former cluster, or 0."""
+    def _handle_cluster_change(self) -> int:
+        """Reset the history if the cluster has changed. Return the id of the last event before the change, or 0."""
         with self._lock:
             settings = self._cluster.settings()
             node = self._cluster.node_id
             recorded_cluster = self._recorded_cluster or self._archive.recorded_cluster()
             if settings is not None and (cluster := settings.cluster_id) != recorded_cluster.cluster:
-                # Nothing was copied since the change. Events up to leaving may not have been copied either.
+                # Nothing was copied since the cluster changed. Some events from before leaving may still be uncopied.
                 copied = self._archive.newest("event", node)[0]
                 latest = self._store.events(STORE_PAGE_EVENTS)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if recorded_cluster.cluster else 0
                 self._archive.enter_cluster(RecordedCluster(cluster, node, after), drop=bool(recorded_cluster.cluster))
                 if recorded_cluster.cluster:
-                    self._edge_at = -math.inf  # a lane begins at an edge
+                    self._edge_at = -math.inf  # make the next sample an edge: the timeline reads only edges
                 recorded_cluster = RecordedCluster(cluster, node, after)
             self._recorded_cluster = recorded_cluster
             return recorded_cluster.after if recorded_cluster.node == node else 0
@@ -169,16 +174,16 @@ class Recorder:
     # The other gateway ----------------------------------------------------------------------------------
 
     def copy_peer_page(self, node: str) -> bool:
-        """Copy one page of the other gateway's rows, with their times moved to this clock. Return whether none is left.
+        """Copy one page of the peer's rows, converting their times to this clock. Return whether all are copied.
 
         :raises ClusterError: the other gateway does not answer, runs an older version, or its reply is malformed.
         """
-        after = self._archive.newest_ids(node)
+        after = self._archive.get_newest_ids(node)
         target = self._rpc.peer()
         sent_at = time.time()
         page = self._rpc.send(GetHistoryPage(event=after["event"], sample=after["sample"]), to=target)
         replied_at = time.time()
-        # As in NTP. An offset within the measurement error counts as 0, because both clocks may be exact.
+        # Estimate the clock offset as NTP does. An offset within the measurement error counts as 0.
         min_offset = page["sent"] - replied_at
         max_offset = page["received"] - sent_at
         offset = 0.0 if min_offset <= 0 <= max_offset else (min_offset + max_offset) / 2
@@ -202,16 +207,16 @@ class Recorder:
         for table in MAX_ROWS:
             if 0 < page["newest"][table] < after[table]:
                 self._archive.rewind(table, node, page["newest"][table])
-        reached = self._archive.newest_ids(node)
+        reached = self._archive.get_newest_ids(node)
         return reached == after or all(reached[table] >= page["newest"][table] for table in MAX_ROWS)
 
     @handles(GetHistoryPage)
     def get_history_page(self, request: GetHistoryPage) -> HistoryPage:
         received = time.time()
         node = self._cluster.node_id
-        with suppress(ClusterError):  # a full disk: the stored rows are still of use
+        with suppress(ClusterError):  # on a full disk, still serve the stored rows
             self.copy_own_events(pages=2)
-        newest = self._archive.newest_ids(node)
+        newest = self._archive.get_newest_ids(node)
         return {
             "newest": {"event": newest["event"], "sample": newest["sample"]},
             "events": self._archive.events_after(node, request.event, MAX_PAGE_BYTES),
@@ -222,7 +227,7 @@ class Recorder:
 
 
 def _read_metrics(snapshot: Snapshot) -> tuple[float | None, float | None, int | None, int | None]:
-    """Return round trip and loss of the worst path, and the replication's figures, which the active gateway has."""
+    """Return round trip and loss of the worst path, and on the active gateway the replication metrics."""
     paths = [path for path in snapshot["paths"] if path["state"] != "unknown"]
     follower = snapshot["data"]["follower"]
     return (

@@ -53,7 +53,7 @@ SAFE_KEYS = (
 )
 
 
-class RecentLog(logging.Handler):
+class RecentLogHandler(logging.Handler):
     """Keeps the last log lines in memory, because the agent's user usually may not read the journal."""
 
     def __init__(self) -> None:
@@ -68,7 +68,7 @@ class RecentLog(logging.Handler):
             self.lines.extend(part if len(part) <= 1000 else "(a long line is omitted)" for part in line.splitlines())
 
 
-RECENT = RecentLog()
+RECENT = RecentLogHandler()
 
 
 class JournalPart(TypedDict):
@@ -105,7 +105,8 @@ class SupportParts:
             "configuration": self._read_configuration,
             "journal": _read_journal,
         }
-        self._secrets_by_revision: dict[str, set[str]] = {}  # a cache: parsing many aliases is slow
+        # Cached, because parsing settings with many aliases is slow.
+        self._secrets_by_revision: dict[str, set[str]] = {}
         logging.getLogger(__name__.partition(".")[0]).addHandler(RECENT)
 
     @handles(GetSupportPart)
@@ -166,10 +167,10 @@ class SupportParts:
                 former[digest] = (
                     self._secrets_by_revision[digest]
                     if digest in self._secrets_by_revision
-                    else _secrets_of(store.revisions.revision(digest))
+                    else _list_revision_secrets(store.revisions.revision(digest))
                 )
         self._secrets_by_revision = former
-        return secrets.union(*former.values(), *(_secrets_of(revision) for revision in present if revision))
+        return secrets.union(*former.values(), *(_list_revision_secrets(revision) for revision in present if revision))
 
     def _read_configuration(self) -> dict[str, object]:
         config = write(self._config)
@@ -182,7 +183,7 @@ def _mask_texts(event: ArchivedEvent) -> ArchivedEvent:
     return {**event, "text": masked["text"], "evidence": masked["evidence"]}
 
 
-def _secrets_of(revision: Revision) -> set[str]:
+def _list_revision_secrets(revision: Revision) -> set[str]:
     return secrets_in(to_dict(revision.settings))
 
 

@@ -23,7 +23,7 @@ from .config import SUPPORT_PARTS
 
 #: The other gateway is not asked for further parts after this time, s. A web worker must not be held for long.
 PEER_TIMEOUT_S = 12.0
-#: Most pages of one gateway's events.
+#: Maximum number of event pages per gateway.
 MAX_PAGES = 40
 NO_JOURNAL = (
     "The systemd journal is missing, because the agent cannot read it. The agent's own last log lines since its start "
@@ -43,8 +43,8 @@ def file_name() -> str:
     return f"cluster-support-{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
 
 
-class _Collector:
-    """Asks the agent for parts until it fails: an agent that hangs would make each part wait for its timeout."""
+class _PartCollector:
+    """Requests the support file's parts from the agent. Stops if the agent fails, to avoid a timeout per part."""
 
     def __init__(self) -> None:
         self.failure: ClusterError | None = None
@@ -111,7 +111,7 @@ class _Collector:
 
 def collect() -> SupportFile:
     """Return the content of the support file. ``missing`` names each part that it lacks, and why."""
-    collector = _Collector()
+    collector = _PartCollector()
     created_at = wall_time("seconds")
     try:
         status = collector.send(GetStatus())
@@ -160,7 +160,7 @@ def _add_without_agent(content: SupportFile, failure: ClusterError) -> None:
 def _read_firmware_version() -> str:
     try:
         return state().config.firmware()
-    except ClusterError as error:  # this may be why the agent does not start
+    except ClusterError as error:  # the configuration error may be why the agent does not start
         return error.message
 
 

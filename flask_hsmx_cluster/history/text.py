@@ -23,7 +23,7 @@ def list_states() -> dict[str, str]:
 
 
 def describe_severity(severity: str) -> tuple[str, str, str]:
-    """Return CSS class, sign and name of a severity."""
+    """Return the CSS class, symbol and name of a severity."""
     known = {"critical": ("hsmx-bad", "✕", _("Critical")), "warning": ("hsmx-warn", "!", _("Warning"))}
     return known.get(severity, ("hsmx-plain", "i", _("Information")))
 
@@ -43,7 +43,7 @@ def describe_incident(incident: IncidentSummary) -> str:
 
 
 def describe_reason(incident: IncidentSummary) -> str:
-    """Return why the role moved, or what was seen."""
+    """Return the reason for a failover, or the description of another incident."""
     text = incident["text"]
     if incident.get("rehearsal"):
         return _("Reason: %(why)s.", why=_("a rehearsal tested the failover"))
@@ -76,7 +76,7 @@ def describe_outage_method(incident: IncidentSummary) -> str:
 
 
 def describe_mark(incident: IncidentSummary) -> str:
-    """Return the label of a mark on the strip."""
+    """Return the label of an incident's mark on the timeline."""
     label = _("%(time)s: %(title)s", time=format_time(incident["at"]), title=describe_incident(incident))
     if not incident["more"]:
         return label
@@ -98,7 +98,7 @@ def list_state_totals(periods: list[PeriodJson]) -> list[str]:
 
 
 def describe_lane(lane: LaneJson) -> str:
-    """Return the text alternative of a lane. It does not change while the present state lasts."""
+    """Return the alt text of a gateway's timeline row. The text changes only when the state does."""
     present = [
         _("%(state)s since %(time)s", state=list_states()[period["state"]], time=format_time(period["since"]))
         for period in lane["periods"][-1:]
@@ -140,7 +140,7 @@ def list_clock_corrections(incident: IncidentDetails) -> list[str]:
 
 
 def format_offset(event: EventJson, incident: IncidentSummary) -> str:
-    """Return an event's distance from the one that names the incident."""
+    """Format the time between an event and the incident's main event."""
     seconds = seconds_between(incident["at"], event["at"])
     return f"{'−' if seconds < 0 else '+'}{format_milliseconds(round(abs(seconds) * 1000))}"
 
@@ -167,7 +167,7 @@ def format_metric(metric: str, amount: float) -> str:
 
 
 def summarize_metric(metric: str, points: list[GraphPoint]) -> list[tuple[str, str]]:
-    """Return the figures of a graph as label and value. They are its text alternative."""
+    """Return a graph's key figures as label and value, for use as its alt text."""
     if not points:
         return []
     peak = max(reversed(points), key=lambda point: point["max"])
@@ -180,14 +180,14 @@ def summarize_metric(metric: str, points: list[GraphPoint]) -> list[tuple[str, s
 
 
 def describe_event(event: EventJson | IncidentSummary) -> str:
-    """Return the title of an event. The end of an alarm has the same kind as its start."""
+    """Return the title of an event, distinguishing a raised alarm from a cleared alarm."""
     if event["kind"].startswith("alarm_") and event["severity"] == "info":
         return _("Alarm cleared: %(what)s", what=_describe_alarm(event["kind"].removeprefix("alarm_")))
     return describe_event_kind(event["kind"])
 
 
 def describe_event_kind(kind: str) -> str:
-    """Return the title of an event kind. That of an unknown kind is derived from its key."""
+    """Return the title of an event kind. For an unknown kind, derive the title from its key."""
     if kind.startswith("alarm_"):
         return _("Alarm: %(what)s", what=_describe_alarm(kind.removeprefix("alarm_")))
     return _(EVENT_TITLES[kind]) if kind in EVENT_TITLES else kind.replace("_", " ").strip().capitalize() or _("Event")

@@ -18,21 +18,21 @@ from .archive import ArchivedEvent, EventHeader, Sample
 
 #: Notable events belong to one incident if they are at most this far apart, s.
 MAX_INCIDENT_GAP_S = 120.0
-#: Longest incident, s. A cable that flaps all night makes many.
+#: Maximum duration of an incident, s. A link that flaps all night gives several incidents.
 MAX_INCIDENT_S = 900.0
 #: An incident also shows the events this long before and after it, s.
 CONTEXT_MARGIN_S = 30.0
 #: The two events of one handover are at most this far apart, s.
 MAX_HANDOVER_S = 1.0
-#: A gateway that has taken over from a dead one records the loss within this time, s.
+#: After a takeover from a dead peer, the loss of the peer is recorded within this time, s.
 MAX_LOSS_DELAY_S = 10.0
-#: A new member raises alarms this close to its joining, s. They are no incident if they end within the second time.
+#: Alarms raised within JOIN_MARGIN_S of a join are no incident if they clear within MAX_CATCH_UP_S.
 JOIN_MARGIN_S = 5.0
 MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
-#: Maximum number of marks on the timeline, so that each one can be tapped.
+#: Maximum number of marks on the timeline, so that the marks stay large enough to tap.
 MAX_MARKS = 16
-#: A lane with more periods than this omits those too short to be seen.
+#: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
 _SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
 #: What an event says about the role of its own gateway, and about the role of the other one.
@@ -47,7 +47,8 @@ _PEER_ROLE = {
 }
 #: The states of a lane by role. Any other role is ``unknown``: there is no record, or no cluster.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
-#: Where an event without its values states an outage, best first. Version 0.1.0 states only the time to its decision.
+#: Patterns that find the outage in an event's text, most exact first. Version 0.1.0 reports only the time until the
+#: takeover decision.
 _OUTAGE_PATTERNS = (
     ("announced", re.compile(r"(\d{1,12}) ms")),
     ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
@@ -66,7 +67,7 @@ Point = tuple[float, str]
 
 
 def iso(at: float) -> str:
-    """Return seconds since the epoch in the form of an event's ``at``."""
+    """Format a Unix time as an ISO timestamp, as events have it."""
     return datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds")
 
 
@@ -74,7 +75,7 @@ def iso(at: float) -> str:
 
 
 class Record(NamedTuple):
-    """All that one gateway has recorded, oldest first, and the time of its last record."""
+    """One gateway's recorded history, oldest first, and the time of its last record."""
 
     edges: Sequence[Sample]
     events: Sequence[EventHeader]
@@ -82,8 +83,8 @@ class Record(NamedTuple):
 
 
 def build_lane(own: Record, other: Record, until: float) -> list[Point]:
-    """Return a gateway's changes of state. Where it has no record itself, the other gateway's view counts."""
-    sources = _recorded_points(own, "role", _OWN_ROLE), _recorded_points(other, "peer_role", _PEER_ROLE)
+    """Return a gateway's state changes. Fill gaps in its own record with what the peer observed."""
+    sources = _list_recorded_changes(own, "role", _OWN_ROLE), _list_recorded_changes(other, "peer_role", _PEER_ROLE)
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
     )
@@ -94,37 +95,37 @@ def build_lane(own: Record, other: Record, until: float) -> list[Point]:
             break
         states[source] = state
         known = next((state for state in states if state not in ("unknown", "gap")), "")
-        _append(points, at, known or ("off" if states[0] == "gap" else "unknown"))
+        _append_state_change(points, at, known or ("off" if states[0] == "gap" else "unknown"))
     return points
 
 
-def visible_part(points: Sequence[Point], since: float, until: float) -> list[Point]:
-    """Return a lane from a time on. If it has too many periods, those too short to be seen are omitted."""
+def clip_lane(points: Sequence[Point], since: float, until: float) -> list[Point]:
+    """Return a gateway's state changes from a start time. If there are too many, omit the shortest periods."""
     first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
     step_s = (until - since) / MAX_PERIODS
     crowded = len(points) - first > MAX_PERIODS
     visible = [(since, points[first][1])]
     for at, state in points[first + 1 :]:
-        _append(visible, since + (at - since) // step_s * step_s if crowded else at, state)
+        _append_state_change(visible, since + (at - since) // step_s * step_s if crowded else at, state)
     return visible
 
 
 def to_periods(points: Sequence[Point], now: float) -> list[PeriodJson]:
-    """Return a lane as periods. The last period ends now."""
+    """Convert a gateway's state changes to periods. The last period ends now."""
     past = [point for point in points if point[0] <= now]
     return [
         {"since": iso(at), "until": iso(end), "state": state} for (at, state), (end, _) in pairwise([*past, (now, "")])
     ]
 
 
-def _append(points: list[Point], at: float, state: str) -> None:
+def _append_state_change(points: list[Point], at: float, state: str) -> None:
     if points and points[-1][0] >= at:
         points.pop()
     if not points or points[-1][1] != state:
         points.append((at, state))
 
 
-def _recorded_points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
+def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
     """Return the changes of state that one gateway has recorded; ``gap`` where its agent did not run."""
     if not record.edges:
         return []
@@ -150,7 +151,7 @@ def _recorded_points(record: Record, column: str, by_kind: Mapping[str, str]) ->
 
 
 def _is_unilateral_release(event: EventHeader, column: str) -> bool:
-    """Return whether a gateway gave the role up without a handover, which says nothing about the other one."""
+    """Return whether a gateway gave up the active role without handing it to the peer."""
     return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
 
 
@@ -164,7 +165,7 @@ def _is_handover(event: EventHeader) -> bool:
 
 
 def _drop_overwritten(points: Iterable[Point]) -> list[Point]:
-    """Return points whose times rise. If the clock was set back, the later record of a time counts."""
+    """Return the points in strictly rising time. After the clock was set back, the newer record wins."""
     rising: list[Point] = []
     for point in points:
         while rising and rising[-1][0] > point[0]:
@@ -178,9 +179,9 @@ def _drop_overwritten(points: Iterable[Point]) -> list[Point]:
 
 @dataclass
 class Incident:
-    """Notable events in close succession, with one failover at most.
+    """A group of notable events in close succession, with at most one failover.
 
-    :param moves: those that show the failover.
+    :param moves: the events that show the failover.
     :param during_rehearsal: the failover happened while a rehearsal ran. A fault may have caused it nevertheless.
     """
 
@@ -194,13 +195,13 @@ class Incident:
 
     @property
     def severity(self) -> str:
-        return max(self.events, key=_rank).severity
+        return max(self.events, key=_rank_severity).severity
 
     @property
     def lead(self) -> EventHeader:
-        """The event that names the incident: its takeover, else its first most severe event."""
+        """The incident's main event: its takeover, or else the first of its most severe events."""
         return next((event for event in self.moves if event.kind == "active"), None) or max(
-            self.moves or self.events, key=_rank
+            self.moves or self.events, key=_rank_severity
         )
 
     @property
@@ -221,14 +222,14 @@ class Incident:
             "kind": self.lead.kind,
             "node": lead["node"] if lead else "",
             "text": text,
-            "outage": outage_of(self.moves, bodies),
+            "outage": find_outage(self.moves, bodies),
             "rehearsal": self.during_rehearsal and reasons.is_due_to(text, reasons.REQUESTED),
             "user": next(filter(None, users), ""),
         }
 
 
-def outage_of(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
-    """Return the outage that the events of a failover state; None if it was not measured."""
+def find_outage(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
+    """Return the outage that a failover's events report; None if it was not measured."""
     for kind, pattern in _OUTAGE_PATTERNS:
         for event in moves:
             if event.kind == kind and event in bodies and (ms := _extract_milliseconds(bodies[event]["text"], pattern)):
@@ -246,7 +247,7 @@ def _extract_milliseconds(text: str, pattern: re.Pattern[str]) -> str:
     return match[1] if (match := pattern.search(text)) else ""
 
 
-def _rank(event: EventHeader) -> int:
+def _rank_severity(event: EventHeader) -> int:
     return _SEVERITY_RANKS.get(event.severity, 0)
 
 
@@ -268,13 +269,13 @@ def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
 
 
 def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
-    """Return the incidents in events that are in order, oldest first."""
+    """Group sorted events into incidents, oldest first."""
     grouped: list[Incident] = []
     moves = _find_failover_events(events)
     expected = _find_join_alarms(events)
     closed = True
     for event in events:
-        closed |= event.kind == "rehearsal_begun"  # no earlier alarm has led to its failover
+        closed |= event.kind == "rehearsal_begun"  # earlier alarms did not cause a rehearsal's failover
         moved = event in moves
         if not moved and (event.severity == "info" or event in expected):
             continue
@@ -310,7 +311,7 @@ def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
 
 
 def _find_join_alarms(events: Sequence[EventHeader]) -> set[EventHeader]:
-    """Return the alarms that only said that a new member had not caught up yet."""
+    """Return the alarms that were raised only because a new member was still catching up."""
     expected = set()
     for joined in (event for event in events if event.kind == "joined"):
         first = bisect_left(events, joined.at - JOIN_MARGIN_S, key=_AT)
@@ -331,7 +332,7 @@ def _has_ended_before(incident: Incident, event: EventHeader) -> bool:
 
 
 def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> bool:
-    """Return whether an event is no part of an incident's failover, whose reason would hide it."""
+    """Return whether an event is unrelated to an incident's failover, and so needs its own incident."""
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
     if not moved and any(map(_is_handover, incident.moves)):
@@ -344,7 +345,7 @@ def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> b
 
 
 def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventHeader]:
-    """Remove and return the last events of an incident that lead up to a later event, such as the alarm of a cable."""
+    """Remove and return an incident's last events if they lead up to a later event, as a link alarm does."""
     boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_MARGIN_S)
     index = bisect_right(incident.events, boundary, key=_AT)
     precursors = incident.events[index:]
@@ -353,7 +354,7 @@ def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventH
 
 
 def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
-    """Mark the failovers of each rehearsal: the first away from its conductor, and the second back."""
+    """Flag the incidents that are a rehearsal's failover or failback."""
     failovers = [incident for incident in grouped if incident.moves]
     steps = [event for event in events if event.kind in _REHEARSAL_TAIL_S]
     for index, begun in enumerate(steps):
@@ -366,9 +367,9 @@ def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader])
 
 
 def choose_marks(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
-    """Return the incidents that get a mark, each with the number of lesser ones that are too close for their own."""
+    """Choose the incidents to mark on the timeline, each with the number of nearby incidents that it hides."""
     chosen: dict[float, tuple[Incident, int]] = {}
-    for incident in sorted(incidents, key=_importance, reverse=True):
+    for incident in sorted(incidents, key=_rank_incident, reverse=True):
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
         if near is None:
             chosen[incident.at] = incident, 0
@@ -377,7 +378,7 @@ def choose_marks(incidents: Sequence[Incident], span_s: float) -> list[tuple[Inc
     return [chosen[at] for at in sorted(chosen)]
 
 
-def _importance(incident: Incident) -> tuple[bool, int, bool, float]:
+def _rank_incident(incident: Incident) -> tuple[bool, int, bool, float]:
     return bool(incident.moves), _SEVERITY_RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
 
 
@@ -390,7 +391,8 @@ def find_context(incident: Incident, events: Sequence[EventHeader]) -> list[Even
             break
         if event.id > raised.get((event.node, event.kind), event.id):
             del raised[event.node, event.kind]
-            if event.severity == "info":  # else a restarted agent has raised it again, and no end is recorded
+            # The alarm was cleared; any other severity means that a restarted agent raised it again.
+            if event.severity == "info":
                 windows.append((event.at, event.at))
     indexes = {
         index

@@ -23,7 +23,7 @@ from .config import INCIDENT_ID, SPANS
 #: Events on one page.
 PAGE_SIZE = 50
 
-#: What the templates call. Hosts override templates, so these names stay.
+#: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
     spans=text.list_spans,
     states=text.list_states,
@@ -67,7 +67,7 @@ def _mask_incident(details: IncidentDetails) -> IncidentDetails:
 @needs("view")
 def events() -> PageResponse:
     """Show this gateway's events, newest first, with the evidence."""
-    before = _requested_cursor()
+    before = _read_cursor_argument()
     listed_events = send(ListEvents(limit=PAGE_SIZE, before=before))["events"]
     older = listed_events[-1]["id"] if len(listed_events) == PAGE_SIZE else None
     return page("events", events=listed_events, before=before, older=older)
@@ -75,32 +75,32 @@ def events() -> PageResponse:
 
 @needs("view")
 def history() -> PageResponse:
-    """Show the strip, the graphs and the incidents of a time span."""
-    before = _requested_cursor()
+    """Show the role timeline, the graphs and the incidents of a time span."""
+    before = _read_cursor_argument()
     query = (
-        GetHistory(span=_requested_span(), limit=PAGE_SIZE, before=before)
+        GetHistory(span=_read_span_argument(), limit=PAGE_SIZE, before=before)
         if before
-        else GetHistory(span=_requested_span(), limit=10)
+        else GetHistory(span=_read_span_argument(), limit=10)
     )
     return page(
         "history",
         history=send(query),
         before=before,
-        graphs=drawing.draw_graphs(send(GetGraphs(span=_requested_span()))),
+        graphs=drawing.draw_graphs(send(GetGraphs(span=_read_span_argument()))),
     )
 
 
 def fetch_strip() -> History | None:
-    """Return the data of the strip; None if the agent has none. The page around the strip must still be shown."""
+    """Return the data of the role timeline, or None if it is unavailable, so that the page still renders."""
     try:
-        return send(GetHistory(span=_requested_span(), limit=0))
+        return send(GetHistory(span=_read_span_argument(), limit=0))
     except ClusterError:
         return None
 
 
 @needs("view")
 def strip_part() -> Response:
-    """Return the strip alone, for the script that refreshes it; 304 if the script has it already."""
+    """Return only the role timeline, for the page's refresh script; 304 if it is unchanged."""
     response = Response(render_template("hsmx_cluster/parts/history_strip.html", strip_only=True))
     response.add_etag()
     response.make_conditional(request)
@@ -109,7 +109,7 @@ def strip_part() -> Response:
 
 @needs("view")
 def incident(link: str) -> PageResponse:
-    """Show both gateways' events around an event, in one order."""
+    """Show the incident of an event, with both gateways' events merged by time."""
     if not re.fullmatch(INCIDENT_ID, link):
         abort(404)
     return page("history_incident", incident=send(GetIncident(id=link)))
@@ -125,14 +125,14 @@ def support() -> Response:
 
 @needs("administer")
 def api_support() -> Response:
-    """Return the same under the path of the REST API."""
+    """Return the support file under the path of the REST API."""
     return support()
 
 
-def _requested_span() -> str:
+def _read_span_argument() -> str:
     return span if (span := request.args.get("span", "")) in SPANS else "day"
 
 
-def _requested_cursor() -> int | None:
+def _read_cursor_argument() -> int | None:
     before = request.args.get("before", 0, type=int)
     return before if 0 < before < 2**62 else None

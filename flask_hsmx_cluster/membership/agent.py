@@ -11,7 +11,7 @@ from .create import CreateHandler
 from .invitation import InvitationManager
 from .join import JoinManager
 from .leave import LeaveHandler
-from .path_mtu import PathMtu
+from .path_mtu import PathMtuMonitor
 from .preflight import LocalPreflight
 
 
@@ -25,7 +25,7 @@ def register(agent: Agent) -> None:
     arbiter = agent.find(ArbiterManager)
     networks = agent.get(NetworksManager)
 
-    path_mtu = agent.add(PathMtu(cluster, heartbeat, config, agent.rpc, agent.wake))
+    path_mtu = agent.add(PathMtuMonitor(cluster, heartbeat, config, agent.rpc, agent.wake))
     preflight = agent.add(
         LocalPreflight(cluster, heartbeat, config, firewall, path_mtu, replication, arbiter, networks)
     )

@@ -27,7 +27,7 @@ STATUS = Section[PairingStatus | None]("pairing")
 
 @named("Code")
 class PairingCode(TypedDict):
-    """``revision`` is that of a cluster that was just created. The REST API adds ``ignored_keys``."""
+    """A pairing code. ``revision`` is set for a new cluster. The REST API adds ``ignored_keys``."""
 
     code: str
     expires_in_s: float
@@ -67,7 +67,7 @@ class LeaveResult(TypedDict):
 
 
 class ReplaceResult(TypedDict):
-    """The pairing code for the new gateway, and the name of the one that it replaces."""
+    """The pairing code for the new gateway, and the name of the replaced gateway."""
 
     code: str
     expires_in_s: float
@@ -140,7 +140,7 @@ class ReplacePeer(
 
 
 class RelayPairingMessage(ControlRequest[RelayedMessage], name="pair", timeout_s=30, relayed=True):
-    """Hand over a pairing message that the web app has received."""
+    """Pass a pairing message from the web app to the agent."""
 
     message: Annotated[str, max_length(MAX_LINE)]
 

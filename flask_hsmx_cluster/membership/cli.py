@@ -89,7 +89,10 @@ def create(
         cluster_id="",
         nodes=[{"node_id": node["id"], "name": node["name"]}],
         virtual_ips=list(virtual_ips),
-        links=[{"kind": kind, "ends": {node["id"]: end}} for kind, end in _by_kind(sync, backup, service).items()],
+        links=[
+            {"kind": kind, "ends": {node["id"]: end}}
+            for kind, end in _group_addresses_by_kind(sync, backup, service).items()
+        ],
         advanced={
             "heartbeat_ms": heartbeat_ms,
             "ping_pongs": ping_pongs,
@@ -109,7 +112,9 @@ def create(
     return Output(send(api.CreateCluster(settings=new_settings)), print_created)
 
 
-def _by_kind(sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None) -> dict[LinkKind, LinkEndJson]:
+def _group_addresses_by_kind(
+    sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None
+) -> dict[LinkKind, LinkEndJson]:
     """Return the link addresses that were given, by the kind of link."""
     ends: dict[LinkKind, LinkEndJson | None] = {"sync": sync, "backup": backup, "service": service}
     return {kind: end for kind, end in ends.items() if end}
@@ -147,13 +152,13 @@ def join(
         click.echo("Pairing code: ", nl=False, err=True)
     if code == "-":
         code = sys.stdin.readline().strip()
-    ends = {str(kind): end for kind, end in _by_kind(sync, backup, service).items()}
+    ends = {str(kind): end for kind, end in _group_addresses_by_kind(sync, backup, service).items()}
     preview_request = api.PreviewJoin(address=address, code=code, ends=ends)
-    # A script that captures the output would wait at a question that nobody sees.
+    # Prompt only if a person can see the question. A script that captures the output would hang.
     is_watched = prompted or (at_terminal and sys.stdout.isatty() and sys.stderr.isatty())
     if is_watched and not yes and not wants_json():
         preview = send(preview_request)
-        # A script that was started at a terminal passes the code. Only a warning may stop it.
+        # A script passes the code as an argument. Ask for its confirmation only if the preview has a warning.
         if _print_preview(preview) and (prompted or preview["findings"]):
             click.confirm("Replace this gateway's data and join?", abort=True, err=True)
     elif not wants_json():

@@ -20,9 +20,9 @@ def digest(secret: str) -> str:
 
 
 def check_image(own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
-    """Yield a warning for each identifier that should differ but does not.
+    """Yield a warning for each identifier that both gateways share because one was cloned from the other.
 
-    :param own: of the gateway that joins: it is the one to be changed.
+    :param own: the joining gateway, on which the operator should make the change.
     """
     if own.machine and own.machine == peer.machine:
         yield Finding(

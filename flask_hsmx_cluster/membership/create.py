@@ -22,7 +22,10 @@ from .preflight import LocalPreflight
 
 
 class CreateHandler:
-    """:param replication: None if the database is never shared."""
+    """Handles the request to create a cluster.
+
+    :param replication: None if the database is never shared.
+    """
 
     def __init__(
         self,

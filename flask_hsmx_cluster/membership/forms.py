@@ -29,7 +29,7 @@ class JoinForm(ClusterForm):
     service = FormField(EndForm)
 
     def offer(self, ports: Ports) -> None:
-        """Set the choices of ports."""
+        """Fill the form's port menus."""
         for kind in LINK_KINDS:
             self[kind].form.port.offer(ports)
 
@@ -39,10 +39,10 @@ class JoinForm(ClusterForm):
         return valid and needed
 
     def ends(self) -> dict[str, LinkEndJson]:
-        """Return this gateway's ends by kind of link. Call it on a valid form only."""
+        """Return this gateway's port and address for each kind of link. The form must be valid."""
         return {kind: self[kind].form.end() for kind in LINK_KINDS if self[kind].form.is_filled}
 
-    def _field(self, path: list[str]) -> Field | None:
+    def _find_field(self, path: list[str]) -> Field | None:
         match path:
             case ["address" | "code" as name]:
                 return self[name]

@@ -14,8 +14,8 @@ from ..version import PROTOCOL, __version__
 from .cloned_image import digest
 
 
-def describe_self(cluster: Cluster, heartbeat: HeartbeatService, config: AgentConfig) -> GatewayInfo:
-    """Return the facts that this gateway sends while pairing."""
+def describe_this_gateway(cluster: Cluster, heartbeat: HeartbeatService, config: AgentConfig) -> GatewayInfo:
+    """Return the description of this gateway that it sends while pairing."""
     settings = cluster.settings()
     return GatewayInfo(
         node_id=cluster.node_id,

@@ -27,7 +27,7 @@ _REVERSE_REMEDY = Sentence(
 
 @dataclass(frozen=True)
 class Inventory:
-    """Each field is None if that data is not shared, or not known.
+    """The amount of shared data on a gateway. A field is None if that data is not shared, or not known.
 
     :param rows: by table.
     :param database_bytes: the size of the shared tables. Versions 0.1.0 and 0.2.0 report nothing else.
@@ -51,16 +51,16 @@ def count_shared_data(config: AgentConfig, replication: ReplicationManager | Non
     """Count this gateway's shared rows and files."""
     rows = None
     if replication is not None:
-        with suppress(ClusterError, ValueError):  # the checks of the join name the cause
+        with suppress(ClusterError, ValueError):  # the join's database checks report the error
             rows = read(_RowCounts | None, replication.count_rows())
     return Inventory(rows, count_files(config))
 
 
-def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
-    """Warn if the joining gateway has more data than the one whose data it gets, or if that is not known."""
+def check_join_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
+    """Warn if the join would overwrite more data than it copies, or if the amounts are unknown."""
     texts = []
     if own.rows is not None and peer.rows is not None:
-        # By table, because a long log on the other gateway would hide this gateway's vouchers.
+        # Compare table by table: in a total, one large log table on the peer would hide rows that this gateway loses.
         if larger_tables := [table for table, count in own.rows.items() if count > peer.rows.get(table, 0)]:
             texts.append(
                 Sentence(
@@ -69,9 +69,9 @@ def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator
                     tables=listed(larger_tables),
                 )
             )
-    elif _exceeds(own.database_bytes, peer.database_bytes):
+    elif _is_known_to_exceed(own.database_bytes, peer.database_bytes):
         texts.append(Sentence("This gateway's shared tables are larger than those of %(peer)s.", peer=peer_name))
-    if _exceeds(own.files, peer.files):
+    if _is_known_to_exceed(own.files, peer.files):
         texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
     if texts:
         yield Finding("joiner_has_more", joined(texts), _REVERSE_REMEDY, blocking=False)
@@ -84,5 +84,5 @@ def check_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator
         )
 
 
-def _exceeds(own: int | None, peer: int | None) -> bool:
+def _is_known_to_exceed(own: int | None, peer: int | None) -> bool:
     return own is not None and peer is not None and own > peer

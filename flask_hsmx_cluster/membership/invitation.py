@@ -36,13 +36,13 @@ from ..settings import checks
 from ..settings.checks import EchoWindow
 from ..settings.preflight import GatewayInfo, Report
 from . import api, inventory, pairing, pairing_api, peer_api
-from .introduction import describe_self
-from .nodes import Ends, with_node
+from .introduction import describe_this_gateway
+from .nodes import Ends, add_node
 from .pairing_api import PairingRequest
 
 log = logging.getLogger(__name__)
 
-#: How long a pairing message waits for another one, s.
+#: How long a pairing message waits while another message is being handled, s.
 LOCK_TIMEOUT_S = 5.0
 EXPIRY_INTERVAL_S = 60.0
 
@@ -61,7 +61,7 @@ class _Joiner:
 
 
 class InvitationManager(Manager):
-    """Shows pairing codes, and answers the gateway that joins with one.
+    """Creates pairing codes, and answers the requests of a joining gateway.
 
     :param replication: None if the database is never shared.
     """
@@ -140,12 +140,12 @@ class InvitationManager(Manager):
         if not self._lock.acquire(timeout=LOCK_TIMEOUT_S):
             return pairing.refuse_as_busy()
         try:
-            offerer = self._current_offerer()
+            offerer = self._get_offerer()
             return offerer.receive(data, boot_time_s(), self._dispatch) if offerer else pairing.refuse_without_code()
         finally:
             self._lock.release()
 
-    def _current_offerer(self) -> pairing.Offerer | None:
+    def _get_offerer(self) -> pairing.Offerer | None:
         state = self._store.pairing()
         if state is None or self._cluster.revision_state() is None:
             self._offerer = None
@@ -179,8 +179,8 @@ class InvitationManager(Manager):
             answer = {"ok": True, "result": write(self._handlers.dispatch(request)) or {}}
         except ClusterError as error:
             answer = {"ok": False, "error": error.as_dict()}
-        except ValueError as error:  # well-formed facts may still be inconsistent
-            answer = {"ok": False, "error": _refuse_invalid(error).as_dict()}
+        except ValueError as error:  # a well-formed request may still hold inconsistent values
+            answer = {"ok": False, "error": _build_invalid_request_error(error).as_dict()}
         except Exception:
             log.exception("A pairing step failed")
             refusal = RequestRefused(
@@ -195,23 +195,24 @@ class InvitationManager(Manager):
             message = read_json(payload)
             return self._handlers.read(message["verb"], read_object(message["arguments"]))
         except (ValueError, KeyError, TypeError, RequestRefused) as error:
-            raise _refuse_invalid(error) from None
+            raise _build_invalid_request_error(error) from None
 
     # -- the requests of the joining gateway ------------------------------------------------------------------
 
     @handles(pairing_api.Introduce)
     def introduce(self, request: pairing_api.Introduce) -> pairing_api.Introduction:
-        facts = request.facts
+        joiner_info = request.facts
         joiner_id = request.sender
-        if facts.node_id != joiner_id:
+        if joiner_info.node_id != joiner_id:
             raise ValueError("the node id is not the sender's")
         revision_state = self._cluster.require_revision_state()
-        own = describe_self(self._cluster, self._heartbeat, self._config)
+        own = describe_this_gateway(self._cluster, self._heartbeat, self._config)
         if self._has_another_peer(revision_state, joiner_id):
             raise ChecksFailed(list(checks.check_membership(False, own)))
-        if facts.protocol < revision_state.applied.settings.protocol:  # it could not read the settings in the reply
-            raise ChecksFailed(list(checks.check_versions(own, facts)))
-        self._joiner = _Joiner(facts, request.ends)
+        # The joiner is too old to read the settings in the reply.
+        if joiner_info.protocol < revision_state.applied.settings.protocol:
+            raise ChecksFailed(list(checks.check_versions(own, joiner_info)))
+        self._joiner = _Joiner(joiner_info, request.ends)
         member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
         # A joiner that is already a member has lost a reply. It does not count as another gateway.
         own_facts = replace(own, in_cluster=False)
@@ -226,7 +227,7 @@ class InvitationManager(Manager):
     def survey_database(self, request: pairing_api.SurveyDatabase) -> pairing_api.DatabaseSurvey:
         joiner = self._require_joiner(request.sender)
         joiner.database = request.database
-        return {"database": self._survey_own_database(self._settings_with(joiner)).database}
+        return {"database": self._survey_own_database(self._build_settings_with_joiner(joiner)).database}
 
     @handles(pairing_api.GetLayouts)
     def get_layouts(self, request: pairing_api.GetLayouts) -> pairing_api.TableLayouts:
@@ -245,9 +246,9 @@ class InvitationManager(Manager):
     def start_echo(self, request: pairing_api.StartEcho) -> None:
         joiner = self._require_joiner(request.sender)
         own_id = self._cluster.node_id
-        routes = routes_between(self._settings_with(joiner), own_id, request.sender)
+        routes = routes_between(self._build_settings_with_joiner(joiner), own_id, request.sender)
         if self._echo_window is not None:
-            self._echo_window.result()  # one at a time: each has threads and sockets
+            self._echo_window.result()  # wait for the previous echo test: each test uses threads and sockets
         self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
         joiner.echo_window = self._echo_window
         joiner.echo_window.open()
@@ -263,8 +264,8 @@ class InvitationManager(Manager):
     def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
         joiner = self._require_joiner(request.sender)
         cluster = self._cluster
-        settings = self._settings_with(joiner)
-        own = describe_self(cluster, self._heartbeat, self._config)
+        settings = self._build_settings_with_joiner(joiner)
+        own = describe_this_gateway(cluster, self._heartbeat, self._config)
         report = Report()
         report.add("settings", checks.check_settings(settings, own, joiner.facts))
         report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
@@ -315,14 +316,21 @@ class InvitationManager(Manager):
         cluster = self._cluster
         joiner_id = request.sender
         digest = request.digest
-        facts = joiner.facts
+        joiner_info = joiner.facts
         with cluster.change(), cluster.state_lock:
             revision_state = cluster.require_revision_state()
             if revision_state.applied.digest != digest:
                 former_peer = self._store.peer()
                 applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
                 self._store.set_peer(
-                    PeerInfo(joiner_id, facts.name, facts.firmware, facts.version, facts.protocol, facts.http_port)
+                    PeerInfo(
+                        joiner_id,
+                        joiner_info.name,
+                        joiner_info.firmware,
+                        joiner_info.version,
+                        joiner_info.protocol,
+                        joiner_info.http_port,
+                    )
                 )
                 try:
                     cluster.apply_settings(applied)
@@ -330,7 +338,9 @@ class InvitationManager(Manager):
                     self._store.set_peer(former_peer)
                     self._store.save_revision_state(revisions.abort(revision_state, digest))
                     raise
-                self._store.record("joined", "info", Sentence("%(name)s has joined the cluster.", name=facts.name))
+                self._store.record(
+                    "joined", "info", Sentence("%(name)s has joined the cluster.", name=joiner_info.name)
+                )
             self._reserve_code_for(joiner_id)
         return {"done": True}
 
@@ -344,7 +354,7 @@ class InvitationManager(Manager):
 
     @handles(peer_api.ConfirmJoin)
     def confirm_join(self, request: peer_api.ConfirmJoin) -> peer_api.JoinConfirmation:
-        """Answer a joiner that lost the reply to its commit. A *no* is final: it drops the prepared revision."""
+        """Tell a joiner that lost the commit reply whether the join was committed. If not, abort the join."""
         digest = request.digest
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
@@ -354,7 +364,7 @@ class InvitationManager(Manager):
         return {"member": False}
 
     def _reserve_code_for(self, joiner_id: str) -> None:
-        """Only this joiner may use the code from now on, to recover a lost answer."""
+        """Reserve the pairing code for this joiner, which may need it again after a lost reply."""
         state = self._store.pairing()
         if state is not None and not state.joiner:
             self._store.set_pairing(replace(state, joiner=joiner_id))
@@ -369,9 +379,9 @@ class InvitationManager(Manager):
             )
         return self._joiner
 
-    def _settings_with(self, joiner: _Joiner) -> Settings:
+    def _build_settings_with_joiner(self, joiner: _Joiner) -> Settings:
         settings = self._cluster.require_settings()
-        return with_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
+        return add_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
 
     @staticmethod
     def _has_another_peer(revision_state: RevisionState, joiner_id: str) -> bool:
@@ -379,6 +389,6 @@ class InvitationManager(Manager):
         return len(nodes) == 2 and all(node.node_id != joiner_id for node in nodes)
 
 
-def _refuse_invalid(error: Exception) -> RequestRefused:
+def _build_invalid_request_error(error: Exception) -> RequestRefused:
     log.warning("A joining gateway sent an invalid request: %r", error)
     return RequestRefused(NOT_UNDERSTOOD, Sentence("Update its firmware."))

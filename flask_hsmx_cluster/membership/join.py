@@ -39,15 +39,15 @@ from ..settings.credentials import without_passwords
 from ..settings.preflight import GatewayInfo, Report
 from . import api, inventory, pairing, pairing_api, peer_api
 from .cloned_image import check_image
-from .introduction import describe_self
+from .introduction import describe_this_gateway
 from .inventory import Inventory
-from .nodes import Ends, read_link_ends, with_node
+from .nodes import Ends, add_node, read_link_ends
 from .pairing_api import PairingRequest
-from .path_mtu import PathMtu
+from .path_mtu import PathMtuMonitor
 
 log = logging.getLogger(__name__)
 
-#: One request inside the pairing channel is answered within this time, s.
+#: Timeout for the reply to one pairing request, s.
 ANSWER_TIMEOUT_S = 15.0
 COMMIT_TRIES = 3
 FINISH_INTERVAL_S = 10.0
@@ -56,7 +56,7 @@ MAX_KEYS = 8
 
 
 class InvalidReply(PairingFailed):
-    """The inviter has answered, but not in the declared form."""
+    """The inviting gateway has sent a malformed reply."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -65,8 +65,8 @@ class InvalidReply(PairingFailed):
         )
 
 
-class _Conversation:
-    """Requests inside the pairing channel, each repeated byte for byte if its reply is lost."""
+class _PairingClient:
+    """Sends requests over the encrypted pairing channel, and resends a request if its reply is lost."""
 
     def __init__(self, joiner: pairing.Joiner, post: Post, route: PeerRoute, port: int, path: str) -> None:
         self._joiner = joiner
@@ -91,7 +91,7 @@ class _Conversation:
             raise InvalidReply() from None
 
     def abort(self) -> None:
-        with suppress(ClusterError):  # the inviter drops a prepared revision automatically, too
+        with suppress(ClusterError):  # if the abort is lost, the inviter drops the prepared revision by itself
             self.send(pairing_api.AbortJoin(), tries=1)
 
     def _post_with_retries(self, data: bytes, tries: int) -> bytes:
@@ -119,7 +119,7 @@ class JoinManager(Manager):
         config: AgentConfig,
         rpc: PeerRPC,
         post: Post,
-        path_mtu: PathMtu,
+        path_mtu: PathMtuMonitor,
         replication: ReplicationManager | None,
     ) -> None:
         self._cluster = cluster
@@ -149,19 +149,19 @@ class JoinManager(Manager):
 
     @handles(api.JoinCluster)
     def join_cluster(self, request: api.JoinCluster) -> api.JoinResult:
-        """A refusal changes neither gateway."""
+        """Join the other gateway's cluster. A refused join changes neither gateway."""
         ends = read_link_ends(request.ends)
         with self._cluster.change():
-            conversation = self._connect(request.address, request.code, ends)
-            own = self._describe_self()
-            inviter, settings, is_member = _introduce(conversation, own, ends)
-            report = self._run_preflight(conversation, own, inviter, settings, is_member)
+            client = self._connect(request.address, request.code, ends)
+            own = self._describe_this_gateway()
+            inviter, settings, is_member = _introduce(client, own, ends)
+            report = self._run_preflight(client, own, inviter, settings, is_member)
             if report.blocking:
-                conversation.abort()
+                client.abort()
                 raise ChecksFailed(report.findings)
             if self._replication is not None:
                 self._replication.renew_secrets()
-            self._commit(conversation, settings, conversation.route.remote, conversation.port)
+            self._commit_join(client, settings, client.route.remote, client.port)
             for finding in report.findings:  # only warnings are left
                 self._store.record("preflight", "warning", finding.text, [finding.remedy])
         warnings = [*report.findings, *self._path_mtu.findings()]
@@ -175,47 +175,47 @@ class JoinManager(Manager):
 
     @handles(api.PreviewJoin)
     def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
-        """The code stays valid for the join."""
+        """Compare both gateways' shared data without joining. The pairing code stays valid."""
         ends = read_link_ends(request.ends)
         with self._cluster.change():
-            conversation = self._connect(request.address, request.code, ends)
-            facts = self._describe_self()
-            inviter, settings, _member = _introduce(conversation, facts, ends)
+            client = self._connect(request.address, request.code, ends)
+            own_info = self._describe_this_gateway()
+            inviter, settings, _member = _introduce(client, own_info, ends)
             own = inventory.count_shared_data(self._config, self._replication)
-            peer = _fetch_inventory(conversation)
+            peer = _fetch_inventory(client)
             if peer.database_bytes is not None and self._replication is not None:
-                own = replace(own, database_bytes=_size_of(self._replication.survey(settings)))
+                own = replace(own, database_bytes=_get_tables_size(self._replication.survey(settings)))
             return {
-                "own": own.summarize(facts.name),
+                "own": own.summarize(own_info.name),
                 "peer": peer.summarize(inviter.name),
-                "findings": [finding.as_dict() for finding in inventory.check_direction(own, peer, inviter.name)],
+                "findings": [finding.as_dict() for finding in inventory.check_join_direction(own, peer, inviter.name)],
             }
 
-    def _describe_self(self) -> GatewayInfo:
-        return describe_self(self._cluster, self._heartbeat, self._config)
+    def _describe_this_gateway(self) -> GatewayInfo:
+        return describe_this_gateway(self._cluster, self._heartbeat, self._config)
 
-    def _connect(self, address: str, code: str, ends: Ends) -> _Conversation:
+    def _connect(self, address: str, code: str, ends: Ends) -> _PairingClient:
         """Check the request and this gateway, and open the pairing channel."""
         cluster = self._cluster
         cluster.require_unformed()
         host, port = parse_address(address, self._config.http_port)
         secret = pairing.code_hash(code)
         cluster.become_own_machine()
-        self._check_ends(self._describe_self(), ends)
-        return self._open_conversation(PeerRoute(_choose_source_address(host, ends), host), port, secret)
+        self._run_local_checks(self._describe_this_gateway(), ends)
+        return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
 
-    def _open_conversation(self, route: PeerRoute, port: int, secret: bytes) -> _Conversation:
+    def _open_pairing_client(self, route: PeerRoute, port: int, secret: bytes) -> _PairingClient:
         """Exchange keys, and take a new node id if both gateways have the same one from a cloned image.
 
         The reply cannot come from this gateway itself, which offers no pairing outside a cluster.
         """
         cluster = self._cluster
 
-        def exchange_keys() -> _Conversation:
+        def exchange_keys() -> _PairingClient:
             joiner = pairing.Joiner(cluster.node_id, secret)
-            conversation = _Conversation(joiner, self._post, route, port, self._config.pair_path)
-            conversation.exchange_keys()
-            return conversation
+            client = _PairingClient(joiner, self._post, route, port, self._config.pair_path)
+            client.exchange_keys()
+            return client
 
         try:
             return exchange_keys()
@@ -224,7 +224,7 @@ class JoinManager(Manager):
             return exchange_keys()
 
     def finish(self) -> str:
-        """Find out whether an agreed join is in force on the peer, and follow; a periodic job."""
+        """Ask the peer whether an interrupted join was committed, then complete or cancel it; a periodic job."""
         if self._cluster.foreign or self._store.joining() is None:
             return "nothing to finish"
         try:
@@ -234,8 +234,8 @@ class JoinManager(Manager):
         except (PeerUnavailable, RequestRefused) as error:
             return f"not yet: {error.message}"
 
-    def _check_ends(self, own: GatewayInfo, ends: Ends) -> None:
-        """Check what can be checked without the peer."""
+    def _run_local_checks(self, own: GatewayInfo, ends: Ends) -> None:
+        """Run the checks that need no peer: disk space, link ports and addresses, and the heartbeat port."""
         state_dir = self._config.state_dir
         addresses = [str(end.address.ip) for end in ends.values()]
         findings = [
@@ -256,7 +256,7 @@ class JoinManager(Manager):
             raise ChecksFailed(findings)
 
     def _run_preflight(
-        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
+        self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
     ) -> Report:
         report = Report()
         probe = self._heartbeat.probe_address
@@ -277,20 +277,20 @@ class JoinManager(Manager):
         report.add("files", list(check_files(config)))
         if not report.blocking:
             report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
-        report.add("database", list(self._check_database(conversation, own, inviter, settings)))
-        if not is_member:  # a member's heartbeat port is in use, and was tried before
-            heard, peer_heard = self._exchange_echoes(conversation, routes, own.heartbeat_port)
+        report.add("database", list(self._check_database(client, own, inviter, settings)))
+        if not is_member:  # a member's heartbeat port is in use, and was tested when it joined
+            heard, peer_heard = self._exchange_echoes(client, routes, own.heartbeat_port)
             findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
             report.add("heartbeats", list(findings))
         return report
 
     def _check_database(
-        self, conversation: _Conversation, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
+        self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
     ) -> Iterator[Finding]:
-        """Exchange database facts with the peer, and yield the obstacles to replication."""
+        """Exchange database descriptions with the peer, and yield the obstacles to replication."""
         survey = self._replication.survey(settings) if self._replication else None
         own_database = replication_preflight.with_node_identity(survey, own.node_id)
-        peer_database = conversation.send(pairing_api.SurveyDatabase(database=own_database))["database"]
+        peer_database = client.send(pairing_api.SurveyDatabase(database=own_database))["database"]
         own_data = GatewayData(own.name, own_database)
         peer_data = GatewayData(inviter.name, peer_database)
         yield from replication_preflight.check_own(own_data)
@@ -299,7 +299,7 @@ class JoinManager(Manager):
         if self._replication is None or own_database is None or peer_database is None:
             return
         if names := replication_preflight.tables_that_differ(own_database, peer_database):
-            reply = conversation.send(pairing_api.GetLayouts(names=names))
+            reply = client.send(pairing_api.GetLayouts(names=names))
             try:
                 peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
             except ValueError:
@@ -312,21 +312,21 @@ class JoinManager(Manager):
 
     @staticmethod
     def _exchange_echoes(
-        conversation: _Conversation, routes: Mapping[str, PeerRoute], port: int
+        client: _PairingClient, routes: Mapping[str, PeerRoute], port: int
     ) -> tuple[list[str], list[str]]:
         token = os.urandom(32)
         window = EchoWindow(routes, port, token)
         window.open()
         try:
-            conversation.send(pairing_api.StartEcho(token=token))
+            client.send(pairing_api.StartEcho(token=token))
             window.start()
         finally:
             heard = window.result()
-        return heard, conversation.send(pairing_api.GetEchoResult()).get("heard", [])
+        return heard, client.send(pairing_api.GetEchoResult()).get("heard", [])
 
-    def _commit(self, conversation: _Conversation, settings: Settings, host: str, port: int) -> None:
+    def _commit_join(self, client: _PairingClient, settings: Settings, host: str, port: int) -> None:
         try:
-            proposal = conversation.send(pairing_api.ProposeJoin())
+            proposal = client.send(pairing_api.ProposeJoin())
             keys = proposal["keys"][:MAX_KEYS]
             revision = Revision.from_dict(proposal["revision"])
             revision.verify(keys)
@@ -334,7 +334,7 @@ class JoinManager(Manager):
         except (InvalidReply, RevisionRefused):
             is_as_checked = False
         if not is_as_checked:
-            conversation.abort()
+            client.abort()
             raise PairingFailed(
                 Sentence("The other gateway's settings changed in the meantime."), Sentence("Join again.")
             )
@@ -343,24 +343,24 @@ class JoinManager(Manager):
         lineage = tuple(ancestor[:64] for ancestor in proposal["lineage"][: revisions.MAX_LINEAGE])
         self._store.begin_joining(revision, keys, retired_keys, proposal["facts"], host, port)
         try:
-            conversation.send(pairing_api.CommitJoin(digest=digest), COMMIT_TRIES)
+            client.send(pairing_api.CommitJoin(digest=digest), COMMIT_TRIES)
         except ClusterError as error:
             # The commit may have succeeded with only its reply lost. Only the peer knows.
             log.warning("The answer to the commit is missing: %s", error.message)
             if self._confirm_with_peer(revision, host, port) != "joined":
                 raise
             return
-        self._apply(RevisionState(revision, lineage, peer_digest=digest))
+        self._apply_revision(RevisionState(revision, lineage, peer_digest=digest))
 
     def _confirm_with_peer(self, revision: Revision, host: str, port: int) -> str:
         cluster = self._cluster
-        facts = self._store.peer()
-        if facts is None:
+        peer_info = self._store.peer()
+        if peer_info is None:
             self._store.forget_cluster()
             return "given up: the other gateway is unknown"
-        link_routes = routes_between(revision.settings, cluster.node_id, facts.node_id)
+        link_routes = routes_between(revision.settings, cluster.node_id, peer_info.node_id)
         routes = (PeerRoute("", host), *link_routes.values())
-        target = Recipient(facts.node_id, port, routes, self._store.keys())
+        target = Recipient(peer_info.node_id, port, routes, self._store.keys())
         try:
             answer = self._rpc.send(peer_api.ConfirmJoin(digest=revision.digest), to=target)
         except PeerUnavailable as error:
@@ -374,10 +374,10 @@ class JoinManager(Manager):
         if not answer["member"]:
             self._store.forget_cluster()
             return "given up: the other gateway has not applied the join"
-        self._apply(RevisionState(revision, peer_digest=revision.digest))
+        self._apply_revision(RevisionState(revision, peer_digest=revision.digest))
         return "joined"
 
-    def _apply(self, revision_state: RevisionState) -> None:
+    def _apply_revision(self, revision_state: RevisionState) -> None:
         cluster = self._cluster
         with cluster.state_lock:
             try:
@@ -401,27 +401,27 @@ class JoinManager(Manager):
         )
 
 
-def _introduce(conversation: _Conversation, own: GatewayInfo, ends: Ends) -> tuple[GatewayInfo, Settings, bool]:
-    """Return the inviter's facts, its settings with this gateway in them, and whether this one is a member already."""
-    reply = conversation.send(pairing_api.Introduce(facts=own, ends=ends))
-    settings = with_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
+def _introduce(client: _PairingClient, own: GatewayInfo, ends: Ends) -> tuple[GatewayInfo, Settings, bool]:
+    """Return the inviter's description, the proposed settings, and whether this gateway is already a member."""
+    reply = client.send(pairing_api.Introduce(facts=own, ends=ends))
+    settings = add_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
     return reply["facts"], settings, reply["member"]
 
 
-def _fetch_inventory(conversation: _Conversation) -> Inventory:
-    """Return the inviter's inventory. Versions 0.1.0 and 0.2.0 have none, but their survey has the tables' size."""
+def _fetch_inventory(client: _PairingClient) -> Inventory:
+    """Return the inviter's inventory. Versions 0.1.0 and 0.2.0 report only the size of their tables."""
     with suppress(RequestRefused):
-        return conversation.send(pairing_api.GetInventory())
-    database = conversation.send(pairing_api.SurveyDatabase(database=None))["database"]
-    return Inventory(database_bytes=_size_of(database))
+        return client.send(pairing_api.GetInventory())
+    database = client.send(pairing_api.SurveyDatabase(database=None))["database"]
+    return Inventory(database_bytes=_get_tables_size(database))
 
 
-def _size_of(database: SurveyedDatabase | None) -> int | None:
+def _get_tables_size(database: SurveyedDatabase | None) -> int | None:
     """Return the size of the shared tables; None if they could not be inspected."""
     return database.shared_bytes if database and database.tables else None
 
 
 def _choose_source_address(host: str, ends: Ends) -> str:
-    """Return the own address whose network an address is in; empty to let the kernel choose."""
+    """Return the local address in the same network as the destination; empty lets the kernel choose."""
     address = ip_address(host)
     return next((str(end.address.ip) for end in ends.values() if address in end.address.network), "")

@@ -60,7 +60,7 @@ class LeaveHandler:
     def leave_cluster(self, request: api.LeaveCluster) -> api.LeaveResult:
         result = self._leave(request.force)
         for manager in self._managers:
-            with suppress(ClusterError, OSError):  # its job tries again
+            with suppress(ClusterError, OSError):  # the manager's periodic job retries
                 manager.notice_leave()
         return result
 
@@ -113,7 +113,7 @@ class LeaveHandler:
         try:
             self._rpc.send(Ping(), timeout_s=3.0, to=recipient)
         except Replaced:
-            return None  # it has removed this gateway already
+            return None  # the peer has already removed this gateway
         except ClusterError as error:
             if force:
                 return None
@@ -140,7 +140,7 @@ class LeaveHandler:
         return recipient
 
     def _notify_peer(self, recipient: Recipient) -> bool:
-        """Tell the peer that this one has left; return whether it knows."""
+        """Tell the peer that this gateway has left; return whether the peer was reached."""
         try:
             self._rpc.send(peer_api.AnnounceLeave(), to=recipient)
         except ClusterError as error:
@@ -155,7 +155,7 @@ class LeaveHandler:
 
     @handles(api.ReplacePeer)
     def replace_peer(self) -> api.ReplaceResult:
-        """Forget the peer, which is dead, and return a pairing code for the one that takes its place.
+        """Remove the dead peer, and return a pairing code for its replacement.
 
         :raises RequestRefused: there is no other gateway, or it shows a sign of life.
         """
@@ -201,13 +201,13 @@ class LeaveHandler:
         try:
             self._rpc.send(Ping(), timeout_s=2.0)
         except Replaced:
-            pass  # that is an answer, too
+            pass  # a refusal also proves that the peer is alive
         except ClusterError:
             return ""
         return Sentence("its agent answers")
 
     def _remove_peer(self, peer_id: str) -> str:
-        """Remove the peer from the settings, and change the key, which it knows. Return its name."""
+        """Remove the peer from the settings, rotate the cluster key, and return the peer's name."""
         cluster = self._cluster
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
@@ -217,7 +217,7 @@ class LeaveHandler:
             author = self._config.node_name
             revision = revisions.draft(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
-            self._store.set_peer(None)  # first: the key change must not be left half done
+            self._store.set_peer(None)  # before the key rotation, which must not be left half done
             self._store.set_pairing(None)
             cluster.apply_settings(RevisionState(revision, lineage), keys=[key])
         return peer.name if peer else Sentence("The other gateway")

@@ -17,7 +17,7 @@ Ends = Mapping[LinkKind, LinkEnd]
 
 
 def read_link_ends(data: object) -> dict[LinkKind, LinkEnd]:
-    """Return the ends of links from their dict form.
+    """Parse a gateway's port and address for each link from JSON data.
 
     :raises ChecksFailed: they are malformed; the finding names the field.
     """
@@ -56,7 +56,7 @@ def read_link_ends(data: object) -> dict[LinkKind, LinkEnd]:
     return ends
 
 
-def with_node(settings: Settings, node: Node, ends: Ends) -> Settings:
+def add_node(settings: Settings, node: Node, ends: Ends) -> Settings:
     """Return settings with a second gateway and its ends of the links in them."""
     others = tuple(member for member in settings.nodes if member.node_id != node.node_id)
     links = {link.kind: {key: end for key, end in link.ends.items() if key != node.node_id} for link in settings.links}

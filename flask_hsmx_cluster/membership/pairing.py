@@ -41,16 +41,16 @@ from ..core.i18n.sentence import Sentence
 from ..core.rpc.client import MAX_MESSAGE
 from ..errors import PairingFailed
 
-#: How long a code lives, s.
+#: Lifetime of a pairing code, s.
 LIFETIME_S = 600
 #: Maximum number of authenticated sessions. A joiner that starts over opens a new one.
 MAX_SESSIONS = 4
 #: Maximum number of requests in one session.
 MAX_REQUESTS = 64
 
-_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's: no I, L, O, U
+_ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"  # Crockford's Base32: no I, L, O, U
 _READ_AS = str.maketrans("ILO", "110")
-#: Random characters of 5 bits: 95 bits. One more makes the check.
+#: The number of random characters in a code, 5 bits each. One check character follows them.
 _CODE_CHARACTERS = 19
 
 _MAGIC = b"HSMp"
@@ -106,12 +106,12 @@ _REFUSALS = {
 def new_code() -> str:
     """Return a one-time code of 95 random bits, ``XXXX-XXXX-XXXX-XXXX-XXXX``; its last character is a check."""
     values = [byte & 31 for byte in os.urandom(_CODE_CHARACTERS)]
-    text = "".join(_ALPHABET[value] for value in [*values, _check_value(values)])
+    text = "".join(_ALPHABET[value] for value in [*values, _compute_checksum(values)])
     return "-".join(text[at : at + 4] for at in range(0, len(text), 4))
 
 
 def code_hash(code: str) -> bytes:
-    """Return the 32 bytes that stand for a code, however it was typed.
+    """Return the 32-byte hash of a pairing code, ignoring differences in how it was typed.
 
     :raises PairingFailed: it cannot be a code; says whether its length, a character or the check is wrong.
     """
@@ -132,15 +132,15 @@ def code_hash(code: str) -> bytes:
             Sentence("Enter the code again."),
         )
     values = [_ALPHABET.index(character) for character in plain]
-    if _check_value(values[:-1]) != values[-1]:
+    if _compute_checksum(values[:-1]) != values[-1]:
         raise PairingFailed(
             Sentence("The pairing code has a typing error."), Sentence("Compare it character by character.")
         )
     return hashlib.sha256(b"hsmx-cluster pairing code\0" + plain.encode()).digest()
 
 
-def _check_value(values: list[int]) -> int:
-    """Return the check value: a polynomial over GF(32), so that any one wrong or swapped character shows."""
+def _compute_checksum(values: list[int]) -> int:
+    """Return the code's checksum: a polynomial over GF(32), which detects one wrong or swapped character."""
     total = 0
     for value in values:
         total = ((total << 1) ^ (0b100101 if total & 16 else 0)) ^ value
@@ -150,12 +150,12 @@ def _check_value(values: list[int]) -> int:
 # -- the encrypted channel ------------------------------------------------------------------------------------
 
 
-class _NotConfirmed(Exception):
-    """The sender does not know the code."""
+class _WrongCode(Exception):
+    """The sender does not know the pairing code."""
 
 
 class _Channel:
-    """Keys of one exchange, and the running digest of all its messages."""
+    """The encrypted pairing channel: the keys of one exchange, and the running digest of its messages."""
 
     def __init__(self, shared: bytes, secret: bytes, transcript: bytes) -> None:
         salt = hashlib.sha256(transcript).digest()
@@ -168,50 +168,50 @@ class _Channel:
         self.count = 0
 
     def seal_request(self, payload: bytes) -> tuple[bytes, bytes]:
-        """Return confirmation and ciphertext of the next request."""
+        """Encrypt the next request; return the key confirmation and the ciphertext."""
         return self._seal(self._to_offerer, self._joiner_confirms, payload)
 
     def open_request(self, confirmation: bytes, ciphertext: bytes) -> bytes:
-        """Return the request; raise :class:`_NotConfirmed` if its sender does not know the code."""
+        """Decrypt a request; raise :class:`_WrongCode` if its sender does not know the pairing code."""
         return self._open(self._to_offerer, self._joiner_confirms, confirmation, ciphertext)
 
     def seal_answer(self, payload: bytes) -> tuple[bytes, bytes]:
-        """Return confirmation and ciphertext of the answer."""
+        """Encrypt the answer; return the key confirmation and the ciphertext."""
         sealed = self._seal(self._to_joiner, self._offerer_confirms, payload)
         self.count += 1
         return sealed
 
     def open_answer(self, confirmation: bytes, ciphertext: bytes) -> bytes:
-        """Return the answer; raise :class:`_NotConfirmed` if its sender does not know the code."""
+        """Decrypt an answer; raise :class:`_WrongCode` if its sender does not know the pairing code."""
         payload = self._open(self._to_joiner, self._offerer_confirms, confirmation, ciphertext)
         self.count += 1
         return payload
 
     def _seal(self, cipher: ChaCha20Poly1305, confirms: bytes, payload: bytes) -> tuple[bytes, bytes]:
         confirmation = hmac.digest(confirms, self._transcript_digest, "sha256")
-        ciphertext = cipher.encrypt(self._nonce(), payload, self._transcript_digest + confirmation)
-        self._advance(confirmation, ciphertext)
+        ciphertext = cipher.encrypt(self._build_nonce(), payload, self._transcript_digest + confirmation)
+        self._extend_transcript(confirmation, ciphertext)
         return confirmation, ciphertext
 
     def _open(self, cipher: ChaCha20Poly1305, confirms: bytes, confirmation: bytes, ciphertext: bytes) -> bytes:
         if not hmac.compare_digest(confirmation, hmac.digest(confirms, self._transcript_digest, "sha256")):
-            raise _NotConfirmed
-        payload = cipher.decrypt(self._nonce(), ciphertext, self._transcript_digest + confirmation)
-        self._advance(confirmation, ciphertext)
+            raise _WrongCode
+        payload = cipher.decrypt(self._build_nonce(), ciphertext, self._transcript_digest + confirmation)
+        self._extend_transcript(confirmation, ciphertext)
         return payload
 
-    def _nonce(self) -> bytes:
+    def _build_nonce(self) -> bytes:
         return self.count.to_bytes(12, "big")
 
-    def _advance(self, confirmation: bytes, ciphertext: bytes) -> None:
+    def _extend_transcript(self, confirmation: bytes, ciphertext: bytes) -> None:
         self._transcript_digest = hashlib.sha256(self._transcript_digest + confirmation + ciphertext).digest()
 
 
-def _transcript(joiner: bytes, joiner_key: bytes, offerer: bytes, offerer_key: bytes) -> bytes:
+def _build_transcript(joiner: bytes, joiner_key: bytes, offerer: bytes, offerer_key: bytes) -> bytes:
     return b"hsmx-cluster pairing\0" + bytes([VERSION]) + joiner + joiner_key + offerer + offerer_key
 
 
-def _public_bytes(private: X25519PrivateKey) -> bytes:
+def _encode_public_key(private: X25519PrivateKey) -> bytes:
     return private.public_key().public_bytes_raw()
 
 
@@ -238,7 +238,7 @@ class _Session:
 
 
 class Offerer:
-    """The gateway that shows the code.
+    """The server side of the pairing protocol, on the gateway that displays the code.
 
     :param node_id: this gateway.
     :param secret: the code's hash, see :func:`code_hash`.
@@ -278,7 +278,7 @@ class Offerer:
         if kind == _HELLO and len(body) == _HELLO_BODY.size:
             if not self.is_valid(now):
                 return refuse_without_code()
-            return _build_message(_OFFER, _HELLO_BODY.pack(self._id, _public_bytes(self._private)))
+            return _build_message(_OFFER, _HELLO_BODY.pack(self._id, _encode_public_key(self._private)))
         if kind == _REQUEST and len(body) >= _REQUEST_BODY.size:
             return self._on_request(body, now, handle)
         return _build_refusal(_MALFORMED)
@@ -288,7 +288,7 @@ class Offerer:
         session = self._sessions.get(joiner + public)
         digest = hashlib.sha256(body).digest()
         if session is not None and session.last_request == digest:
-            return session.last_answer  # its answer was lost: repeat it, carry out nothing
+            return session.last_answer  # a retry after a lost answer: resend the answer, do not run the request again
         if not self.is_valid(now):
             return refuse_without_code()
         if (count != session.channel.count) if session else (count != 0):
@@ -299,11 +299,11 @@ class Offerer:
             try:
                 session = _Session(self._channel(joiner, public))
             except ValueError:
-                return _build_refusal(_MALFORMED)  # a key of low order
+                return _build_refusal(_MALFORMED)  # the public key is an invalid (low-order) curve point
         try:
             payload = session.channel.open_request(confirmation, body[_REQUEST_BODY.size :])
-        except _NotConfirmed:
-            # Only the first request of an exchange tries a code; garbage in a proven one does not.
+        except _WrongCode:
+            # Only a failed first request counts as a wrong code. In an authenticated session it counts as malformed.
             return self._refuse_wrong_code() if count == 0 else _build_refusal(_MALFORMED)
         except InvalidTag:
             return _build_refusal(_MALFORMED)
@@ -319,7 +319,9 @@ class Offerer:
 
     def _channel(self, joiner: bytes, public: bytes) -> _Channel:
         shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
-        return _Channel(shared, self._secret, _transcript(joiner, public, self._id, _public_bytes(self._private)))
+        return _Channel(
+            shared, self._secret, _build_transcript(joiner, public, self._id, _encode_public_key(self._private))
+        )
 
     def _refuse_wrong_code(self) -> bytes:
         if not self._wrong_code_reported:
@@ -352,12 +354,11 @@ def _build_refusal(reason: int) -> bytes:
 
 
 class SameIdentity(PairingFailed):
-    """The gateway that answers has our own node id."""
+    """The other gateway has the same node id as this gateway."""
 
 
 class Joiner:
-    """The gateway on which the code is typed. Call in turn: :meth:`hello`, :meth:`on_offer`, then pairs of
-    :meth:`request` and :meth:`on_answer`.
+    """The client side of the pairing protocol, on the gateway where the operator enters the code.
 
     :param node_id: this gateway.
     :param secret: the code's hash, see :func:`code_hash`.
@@ -371,17 +372,17 @@ class Joiner:
         self.peer_id = ""
 
     def hello(self) -> bytes:
-        """Return the first message."""
-        return _build_message(_HELLO, _HELLO_BODY.pack(self._id, _public_bytes(self._private)))
+        """Return the first message of the key exchange."""
+        return _build_message(_HELLO, _HELLO_BODY.pack(self._id, _encode_public_key(self._private)))
 
     def on_offer(self, data: bytes) -> None:
-        """Take the offerer's key.
+        """Complete the key exchange with the offerer's public key.
 
         :raises PairingFailed: it refused, or the message is no offer.
         """
-        body = _expect(_OFFER, data)
+        body = _parse_expected(_OFFER, data)
         if len(body) != _HELLO_BODY.size:
-            raise _error_for(_MALFORMED)
+            raise _build_refusal_error(_MALFORMED)
         peer, public = _HELLO_BODY.unpack(body)
         if peer == self._id:
             raise SameIdentity(
@@ -391,32 +392,32 @@ class Joiner:
         try:
             shared = self._private.exchange(X25519PublicKey.from_public_bytes(public))
         except ValueError:
-            raise _error_for(_MALFORMED) from None
+            raise _build_refusal_error(_MALFORMED) from None
         self._channel = _Channel(
-            shared, self._secret, _transcript(self._id, _public_bytes(self._private), peer, public)
+            shared, self._secret, _build_transcript(self._id, _encode_public_key(self._private), peer, public)
         )
         self.peer_id = peer.hex()
 
     def request(self, payload: bytes) -> bytes:
-        """Return the next request, sealed. If its answer is lost, send the same bytes again."""
+        """Encrypt the next request. If its answer is lost, the caller must resend the same bytes."""
         channel = self._established()
         confirmation, ciphertext = channel.seal_request(payload)
-        head = _REQUEST_BODY.pack(self._id, _public_bytes(self._private), channel.count, confirmation)
+        head = _REQUEST_BODY.pack(self._id, _encode_public_key(self._private), channel.count, confirmation)
         return _build_message(_REQUEST, head + ciphertext)
 
     def on_answer(self, data: bytes) -> bytes:
-        """Return what the offerer answered.
+        """Decrypt and return the offerer's answer.
 
         :raises PairingFailed: it refused, or it does not know the code.
         """
         channel = self._established()
-        body = _expect(_ANSWER, data)
+        body = _parse_expected(_ANSWER, data)
         if len(body) < _ANSWER_BODY.size:
-            raise _error_for(_MALFORMED)
+            raise _build_refusal_error(_MALFORMED)
         _count, confirmation = _ANSWER_BODY.unpack_from(body)
         try:
             return channel.open_answer(confirmation, body[_ANSWER_BODY.size :])
-        except (_NotConfirmed, InvalidTag):
+        except (_WrongCode, InvalidTag):
             raise PairingFailed(
                 Sentence("The answer did not come from the gateway that showed the code."),
                 Sentence("Another gateway may be using this address. Check the address and the cable."),
@@ -428,10 +429,10 @@ class Joiner:
         return self._channel
 
 
-def _expect(kind: int, data: bytes) -> bytes:
+def _parse_expected(kind: int, data: bytes) -> bytes:
     received_kind, body = _parse(data)
     if received_kind == _REFUSED and len(body) == 1:
-        raise _error_for(body[0])
+        raise _build_refusal_error(body[0])
     if received_kind != kind:
         raise PairingFailed(
             Sentence("The machine at this address is not a gateway that can be paired."),
@@ -440,5 +441,5 @@ def _expect(kind: int, data: bytes) -> bytes:
     return body
 
 
-def _error_for(reason: int) -> PairingFailed:
+def _build_refusal_error(reason: int) -> PairingFailed:
     return PairingFailed(*_REFUSALS.get(reason, _REFUSALS[_MALFORMED]))

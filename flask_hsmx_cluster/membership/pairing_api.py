@@ -37,7 +37,7 @@ from .nodes import Ends, read_link_ends
 
 
 class PairingRequest(Request[Reply]):
-    """A request of a gateway that has proved the pairing code. It has no cluster key, so this is no peer request.
+    """A request of a joining gateway. The pairing code authenticates it, instead of the cluster key.
 
     :ivar sender: on a received request, the node id of the joining gateway.
     """
@@ -73,7 +73,7 @@ Database = Annotated[SurveyedDatabase, SurveyedDatabase.from_dict] | None
 
 
 class Introduction(TypedDict):
-    """``member`` is true if the settings name the joiner already, because it has lost a reply."""
+    """The inviter's reply to :class:`Introduce`. ``member`` is true if the joiner is already in the settings."""
 
     facts: GatewayInfo
     settings: SettingsArgument
@@ -81,7 +81,7 @@ class Introduction(TypedDict):
 
 
 class Introduce(PairingRequest[Introduction], name="introduce"):
-    """Begin a conversation. ``ends`` are the joiner's ends of the links."""
+    """Describe the joining gateway to the inviter. ``ends`` holds its port and address for each link."""
 
     facts: GatewayInfo
     ends: Annotated[Ends, read_link_ends]
@@ -106,7 +106,7 @@ class TableLayouts(TypedDict):
 
 
 class GetLayouts(PairingRequest[TableLayouts], name="layouts"):
-    """Ask for the layouts of tables whose digests differ."""
+    """Ask for the definitions of the tables whose schema digests differ between the gateways."""
 
     names: list[str]
 
@@ -118,13 +118,13 @@ class StartEcho(PairingRequest[None], name="echo"):
 
 
 class EchoResult(TypedDict):
-    """The kinds of links on which the token arrived."""
+    """The kinds of links on which the test packet arrived."""
 
     heard: NotRequired[list[str]]
 
 
 class GetEchoResult(PairingRequest[EchoResult], name="echo_result"):
-    """Ask on which links the inviter has heard the joiner."""
+    """Ask on which links the inviter has received the joiner's test packet."""
 
 
 class JoinProposal(TypedDict):

@@ -29,23 +29,23 @@ from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from .peer_api import MAX_MTU, MtuReadings, SendMtuProbes, SentProbes
 
-#: IEEE 802 local experimental EtherType 2. Heartbeats have the first, so their socket hears no probe.
+#: IEEE 802 local experimental EtherType 2. Heartbeats use type 1, so their socket receives no probes.
 ETHERTYPE = 0x88B6
-#: Common MTUs of switches, tunnels and PPPoE, bytes. The last passes wherever a heartbeat does.
+#: Common MTUs of switches, tunnels and PPPoE, bytes. The smallest passes on any path that carries heartbeats.
 PROBE_SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
-#: The probe that fills the MTU is sent this often: a lost packet is no black hole.
+#: Copies of the full-size probe, so that one lost packet is not mistaken for an MTU black hole.
 FULL_SIZE_COPIES = 4
 #: Packets that a listener reads at most: a guest may flood it.
 MAX_PACKETS_READ = 256
 _SIOCGIFMTU = 0x8921
 _IFREQ = struct.Struct("16si20x")
-#: Level, then the kernel's options MTU_DISCOVER and MTU.
+#: For each address family: the socket option level, and the options MTU_DISCOVER and MTU.
 _IPV4 = (socket.IPPROTO_IP, 10, 14)
 _IPV6 = (socket.IPPROTO_IPV6, 23, 24)
 _DONT_FRAGMENT = 2
 JOB = "path MTU"
 INTERVAL_S = 30.0
-#: Probes may arrive this long after the answer that says that they were sent, s.
+#: How long to wait for probes after the peer has confirmed sending them, s.
 ARRIVAL_TIMEOUT_S = 0.2
 #: A black hole counts only if this many rounds in a row measure the same size. Random loss varies.
 CONFIRMING_ROUNDS = 3
@@ -55,7 +55,7 @@ _CABLES = frozenset({"sync", "backup"})
 
 @dataclass(frozen=True)
 class UdpProbe:
-    """Probes to the heartbeat's UDP port, which firewalls let through.
+    """Sends and receives MTU probes on the heartbeat's UDP port, which firewalls let through.
 
     They come from another source port than heartbeats, so the heartbeat's connected socket hears none.
     """
@@ -93,7 +93,7 @@ class UdpProbe:
 
 @dataclass(frozen=True)
 class EthernetProbe:
-    """Probes to the other gateway's MAC, on a port that needs no address."""
+    """Sends and receives MTU probes as raw Ethernet frames, on a port without an IP address."""
 
     port: str
     mac: str
@@ -137,9 +137,9 @@ def receive_largest_probe(listener: socket.socket, token: bytes, mtu: int, heade
 
 def _send_probes(sender: socket.socket, to: tuple[object, ...], token: bytes, mtu: int, headers: int) -> int:
     mtu = min(mtu, MAX_MTU)
-    # The largest go first: a queue that runs full must not look like a black hole.
+    # Send the largest probes first, so that a full send queue cannot drop only those.
     for size in [mtu] * FULL_SIZE_COPIES + [size for size in PROBE_SIZES if size < mtu]:
-        with suppress(OSError):  # it does not arrive, and that is the finding
+        with suppress(OSError):  # a probe that cannot be sent is measured as lost
             sender.sendto(token.ljust(size - headers, b"\0"), socket.MSG_DONTWAIT, to)
     return mtu
 
@@ -155,7 +155,7 @@ class MtuReading(NamedTuple):
         return self.arrived < self.sent
 
 
-class PathMtu(Manager):
+class PathMtuMonitor(Manager):
     """Measures each path, reports black holes, and steers bulk traffic around them.
 
     A reading is valid until the next: the peer's absence does not repair a switch.
@@ -177,7 +177,7 @@ class PathMtu(Manager):
         self._rpc = rpc
         self._wake = wake
         self._measure_lock = threading.Lock()  # two listeners would take each other's probes
-        self._lock = threading.Lock()  # guards the fields below; never held while the other gateway is asked
+        self._lock = threading.Lock()  # guards the fields below; never held during a request to the peer
         self._peer_name = ""
         self._probes: dict[str, Probe] = {}
         self._live_paths: set[str] = set()
@@ -186,7 +186,7 @@ class PathMtu(Manager):
 
     @property
     def measured(self) -> bool:
-        """Whether there is a reading: an absent gateway, or one of an older version, gives none."""
+        """Whether any path was measured. That needs a reachable peer whose version supports MTU probes."""
         return bool(self._inbound)
 
     def periodic_jobs(self) -> Periodic:
@@ -236,7 +236,7 @@ class PathMtu(Manager):
     # -- measuring --------------------------------------------------------------------------------------------
 
     def measure(self) -> str:
-        """Measure what arrives here; a periodic job. Returns its result in words."""
+        """Measure the largest packet that arrives on each path, and return a summary; a periodic job."""
         with self._measure_lock:
             if not (probes := self._refresh_paths()):
                 return "no heartbeats from another gateway"
@@ -255,17 +255,18 @@ class PathMtu(Manager):
                         if name not in suspects or repeated.get(name) == reading
                     }
                 if self._store_readings(self._inbound, measured):
-                    self._measure_round({})  # only reports the readings
+                    self._measure_round({})  # send the readings to the peer, and request no probes
             except (PeerUnavailable, UnreadableReply) as error:
                 return f"not measured: {error.message}"
-            except RequestRefused as error:  # an older version: nothing would ever end an alarm
-                self._keep_only({})
+            # The peer is too old to probe: drop the readings, or their alarms would never clear.
+            except RequestRefused as error:
+                self._drop_stale_readings({})
                 return f"not measured: {error.message}"
         return ", ".join(f"{name}: {reading.arrived}" for name, reading in measured.items()) or "no probe has arrived"
 
     def _measure_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
-        """Request one round of probes. A path on which none arrives is skipped: its heartbeats raise the alarm."""
-        # a token for each path: a port hears the frames of its VLANs, too
+        """Request one round of probes. Skip a path on which none arrives: the heartbeat reports dead paths."""
+        # Each path has its own token, because a port also receives the frames of its VLANs.
         tokens = {}
         listeners = {}
         with ExitStack() as stack:
@@ -297,7 +298,7 @@ class PathMtu(Manager):
         return {"sent": sent, "found": {**self._inbound}}
 
     def _refresh_paths(self) -> dict[str, Probe]:
-        """Refresh the paths from the heartbeat, and return how to probe those that are not down."""
+        """Update the path list from the heartbeat, and return a probe for each path that is not down."""
         snapshot = self._heartbeat.snapshot()
         udp_port = self._config.heartbeat_port
         paths = snapshot["paths"]
@@ -306,7 +307,7 @@ class PathMtu(Manager):
             for path in paths
             if path["remote"]
         }
-        linked = {probe.port for probe in probes.values()}  # one cable, one alarm
+        linked = {probe.port for probe in probes.values()}  # probe each port once, so that one cable raises one alarm
         if unaddressed := [path for path in paths if path["port"] not in linked]:
             macs = self._heartbeat.peer_macs()
             probes |= {
@@ -316,13 +317,13 @@ class PathMtu(Manager):
             }
         self._peer_name = snapshot["peer"]["name"] if snapshot["peer"] else ""
         self._live_paths = {path["name"] for path in paths if path["state"] != "down"}
-        self._keep_only(probes)
+        self._drop_stale_readings(probes)
         return {name: probe for name, probe in probes.items() if name in self._live_paths}
 
     # -- the readings -----------------------------------------------------------------------------------------
 
-    def _keep_only(self, probes: dict[str, Probe]) -> None:
-        """Forget the readings of paths that are gone or have other ends."""
+    def _drop_stale_readings(self, probes: dict[str, Probe]) -> None:
+        """Forget the readings of paths that were removed or reconfigured."""
         with self._lock:
             for name, probe in self._probes.items():
                 if probes.get(name) != probe:
@@ -341,7 +342,7 @@ class PathMtu(Manager):
             }
             readings.update(changed)
             holes = frozenset(name for name in self._probes if any(self._describe_losses(name)))
-            # A black hole is still better than a cable that is cut.
+            # Avoid paths with an MTU black hole only while another cable is up.
             self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
             return bool(changed)
 

@@ -20,7 +20,7 @@ class JoinConfirmation(TypedDict):
 
 
 class ConfirmJoin(PeerRequest[JoinConfirmation], name="joined", timeout_s=4.0, from_strangers=True):
-    """Ask whether the revision of a join is in force, after the reply to its commit was lost."""
+    """Ask the inviter whether it has committed the join, after the commit reply was lost."""
 
     digest: str
 
@@ -37,7 +37,7 @@ class SentProbes(TypedDict):
 
 
 class SendMtuProbes(PeerRequest[SentProbes], name="probe_mtu", timeout_s=4.0):
-    """Ask for probes that begin with a token, by path. ``found`` is what the asking gateway has measured."""
+    """Ask the peer to send MTU probes, with one token per path. ``found`` holds the caller's own readings."""
 
     tokens: dict[str, bytes]
     found: MtuReadings

@@ -15,14 +15,14 @@ from ..core.web.reached_address import parse_address, reached_addresses
 
 
 @dataclass(frozen=True)
-class Proposal:
-    """A proposed port, and why."""
+class PortSuggestion:
+    """The network port that a form preselects, and the reason for choosing it."""
 
     port: str
     why: str
 
 
-def proposed_port(ports: Sequence[PortJson]) -> Proposal | None:
+def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
     """Return the port through which the present request came, or None if that is unknown.
 
     The Host header is tried first, then the socket's local address, then the network that
@@ -32,7 +32,7 @@ def proposed_port(ports: Sequence[PortJson]) -> Proposal | None:
     for address in reached_addresses():
         for name, interface in own_addresses:
             if interface is not None and interface.ip == address:
-                return Proposal(
+                return PortSuggestion(
                     name,
                     _(
                         "Proposed because you reached this page at %(address)s, which is on %(port)s.",
@@ -45,7 +45,7 @@ def proposed_port(ports: Sequence[PortJson]) -> Proposal | None:
         return None
     for name, interface in own_addresses:
         if interface is not None and browser in interface.network:
-            return Proposal(
+            return PortSuggestion(
                 name,
                 _(
                     "Proposed because your computer, %(address)s, is in the network of %(port)s.",

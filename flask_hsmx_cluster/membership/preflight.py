@@ -18,11 +18,11 @@ from ..settings import address_conflicts, checks, rules
 from ..settings.api import PreflightReport, RunPreflight
 from ..settings.preflight import Report
 from ..settings.sync import complete_settings
-from .path_mtu import PathMtu
+from .path_mtu import PathMtuMonitor
 
 
 class LocalPreflight:
-    """The checks that an operator can ask for, and that precede the creation of a cluster."""
+    """Runs this gateway's preflight checks, on request and before a cluster is created."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class LocalPreflight:
         heartbeat: HeartbeatService,
         config: AgentConfig,
         firewall: FirewallManager,
-        path_mtu: PathMtu,
+        path_mtu: PathMtuMonitor,
         replication: ReplicationManager | None,
         arbiter: ArbiterManager | None,
         networks: NetworksManager,
@@ -79,7 +79,7 @@ class LocalPreflight:
                 report.add("database", self._replication.preflight(settings))
         report.add(
             "virtual_ip",
-            list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._probe_strangers)),
+            list(address_conflicts.check_virtual_ips([*enumerate(settings.virtual_ips)], self._find_address_conflicts)),
         )
         self._firewall.preflight(report)
         if revision_state is not None and self._cluster.has_peer(revision_state):
@@ -89,7 +89,7 @@ class LocalPreflight:
                 report.checked["path_mtu"] = not black_holes
         return report
 
-    def _probe_strangers(self, port: str, address: str, timeout_s: float) -> list[str]:
-        """Return the MACs that answer for an address, except the peer's."""
+    def _find_address_conflicts(self, port: str, address: str, timeout_s: float) -> list[str]:
+        """Return the MACs of other hosts that already use an IP address, ignoring the peer."""
         peer_mac = self._heartbeat.peer_macs().get(port)
         return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac != peer_mac]

@@ -14,7 +14,8 @@ from .api import LeaveCluster
 
 
 @rest.may_disconnect(LeaveCluster)
-def leaving_disconnects(request: LeaveCluster, addresses: Collection[str]) -> bool:
+def would_leave_disconnect(request: LeaveCluster, addresses: Collection[str]) -> bool:
+    """Return whether leaving would move the address to which the client is connected."""
     status = send(GetStatus())
     peer = status["peer"]
     will_leave = request.force or peer is None or (may_hand_over(status) and not peer["maintenance"])
@@ -22,7 +23,7 @@ def leaving_disconnects(request: LeaveCluster, addresses: Collection[str]) -> bo
 
 
 def may_hand_over(status: Status) -> bool:
-    """Return whether the other gateway is heard, and no renewal forbids a failover."""
+    """Return whether the peer's heartbeats arrive, and no renewal forbids a failover."""
     if status["peer"] is None or status["peer"]["role"] == "unknown":
         return False
     return not any(finding["blocking"] for finding in renewal_api.STATUS.of(status)["checks"])

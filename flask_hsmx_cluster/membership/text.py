@@ -56,7 +56,7 @@ def _format_measure(inventory: InventorySummary, key: _Measure) -> str:
 
 
 def describe_departure(status: Status, peer_informed: bool) -> str:
-    """Return the message after leaving; ``status`` is from before."""
+    """Return the message that is shown after leaving; ``status`` is the status before leaving."""
     if status["cluster"] is None:
         return _("Joining is cancelled. If the other gateway lists this one as a member, choose “Replace” there.")
     if status["peer"] is None or peer_informed:

@@ -32,7 +32,7 @@ from .api import (
     ReplaceResult,
 )
 from .forms import JoinForm
-from .port_suggestion import proposed_port
+from .port_suggestion import suggest_port
 from .text import describe_departure
 
 
@@ -58,9 +58,9 @@ def create_page() -> PageResponse:
     if _is_formed():
         return redirect(url_for(".index"))
     ports = web_page.ports()
-    proposal = proposed_port(ports)
+    proposal = suggest_port(ports)
     data = {"vip0": {"port": proposal.port}} if proposal else {}
-    return _create_page(SettingsForm(formdata=None, data=data), ports)
+    return _render_create_page(SettingsForm(formdata=None, data=data), ports)
 
 
 @needs("administer")
@@ -73,48 +73,50 @@ def create() -> PageResponse:
     form = SettingsForm()
     form.offer(ports, own_id=current["node_id"])
     if not form.validate_on_submit():
-        return _create_page(form, ports, 422)
+        return _render_create_page(form, ports, 422)
     new_settings = form.to_settings("", [{"node_id": current["node_id"], "name": send(GetStatus())["node"]["name"]}])
     try:
         if form.attach(rules.check(settings.from_dict(new_settings), {current["node_id"]: ports})):
-            return _create_page(form, ports, 422)
+            return _render_create_page(form, ports, 422)
         if request.form.get("action") == "check":
-            return _create_page(form, ports, checklist=preflight(form, new_settings))
+            return _render_create_page(form, ports, checklist=preflight(form, new_settings))
         pairing = send(CreateCluster(settings=new_settings))
     except ChecksFailed as error:
         form.attach(error.findings)
-        return _create_page(form, ports, 422)
+        return _render_create_page(form, ports, 422)
     except AgentUnavailable:
         raise
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
-        return _create_page(form, ports, http_status(error))
-    return _pairing_page(pairing)
+        return _render_create_page(form, ports, http_status(error))
+    return _render_pairing_page(pairing)
 
 
-def _create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+def _render_create_page(form: SettingsForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     if not form.own_id:
         form.offer(ports, own_id=send(GetSettings())["node_id"])
-    return page("create", form=form, ports=ports, proposal=proposed_port(ports), **extra), code
+    return page("create", form=form, ports=ports, proposal=suggest_port(ports), **extra), code
 
 
 @needs("administer")
 def pairing_code() -> PageResponse:
     """Show a new code for the other gateway."""
     require_valid_form(forms.ActionForm())
-    return _pairing_page(send(CreatePairingCode()))
+    return _render_pairing_page(send(CreatePairingCode()))
 
 
-def _pairing_page(pairing: PairingCode | ReplaceResult) -> PageResponse:
-    """Show a pairing code. It is in this response only: in no cookie, address or log."""
+def _render_pairing_page(pairing: PairingCode | ReplaceResult) -> PageResponse:
+    """Render a pairing code. The code appears only in this response, never in a cookie, URL or log."""
     response = make_response(
-        page("pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_own_address())
+        page(
+            "pairing", code=pairing["code"], expires_in_s=int(pairing["expires_in_s"]), address=_find_own_sync_address()
+        )
     )
     response.headers["Cache-Control"] = "no-store"
     return response
 
 
-def _own_address() -> str:
+def _find_own_sync_address() -> str:
     """Return this gateway's address on the sync link, to which the peer will connect."""
     current = send(GetSettings())
     for link in current["settings"]["links"] if current["settings"] else ():
@@ -128,42 +130,42 @@ def join_page() -> PageResponse:
     """Ask for the other gateway's address and code."""
     if _is_formed():
         return redirect(url_for(".index"))
-    return _join_page(JoinForm(formdata=None), web_page.ports())
+    return _render_join_page(JoinForm(formdata=None), web_page.ports())
 
 
 @needs("administer")
 def join() -> PageResponse:
-    """Join the other gateway's cluster. The form's button first shows which data that replaces, if any is shared."""
+    """Join the other gateway's cluster. If data is shared, first ask the operator to confirm its replacement."""
     ports = web_page.ports()
     form = JoinForm()
     form.offer(ports)
     if not form.validate_on_submit():
-        return _join_page(form, ports, 422)
+        return _render_join_page(form, ports, 422)
     if request.form.get("action") == "check":
-        return _join_page(form, ports, checklist=preflight(form, None))
+        return _render_join_page(form, ports, checklist=preflight(form, None))
     arguments = {"address": fields.peer(form.address.data), "code": form.code.data, "ends": form.ends()}
     try:
         if request.form.get("action") == "preview" and text.compare_inventories(
             preview := send(PreviewJoin(**arguments))
         ):
-            return _confirmation_page(form, preview)
+            return _render_confirmation_page(form, preview)
         result = send(JoinCluster(**arguments))
     except AgentUnavailable:
         raise
     except ChecksFailed as error:
         form.attach(error.findings)
-        return _join_page(form, ports, 422)
+        return _render_join_page(form, ports, 422)
     except ClusterError as error:
         field = "code" if isinstance(error, PairingFailed) else ""
         form.attach([Finding(error.code, error.message, error.remedy, field)])
-        return _join_page(form, ports, http_status(error))
+        return _render_join_page(form, ports, http_status(error))
     show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
     for finding in result["findings"]:
         show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
 
 
-def _confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
+def _render_confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
     """Show both gateways' data. The page holds the pairing code, so it is not cached."""
     ends = (field for kind in form.ends() for field in form[kind].form)
     response = make_response(
@@ -180,7 +182,7 @@ def _confirmation_page(form: JoinForm, preview: JoinPreview) -> PageResponse:
     return response
 
 
-def _join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
+def _render_join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: object) -> tuple[str, int]:
     form.offer(ports)
     return page("join", form=form, ports=ports, **extra), code
 
@@ -210,11 +212,11 @@ def replace_page() -> PageResponse:
 
 @needs("administer")
 def replace() -> PageResponse:
-    """Forget the other gateway, and show a code for the one that takes its place."""
+    """Remove the dead gateway, and show a pairing code for its replacement."""
     form = forms.ReplaceForm()
     if not form.validate_on_submit():
         return page("replace", form=form, status=send(GetStatus())), 422
-    return _pairing_page(send(ReplacePeer()))
+    return _render_pairing_page(send(ReplacePeer()))
 
 
 def _is_formed() -> bool:

@@ -28,7 +28,7 @@ _TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send
 
 
 class SendRequest(TypedDict):
-    """``within_s`` extends the total timeout."""
+    """The input of the sender process. ``within_s`` extends its total timeout."""
 
     target: TargetJson
     message: MessageJson
@@ -36,7 +36,7 @@ class SendRequest(TypedDict):
 
 
 class SendResult(TypedDict):
-    """``ok`` means: do not retry. ``answer`` is the server's reply, or the error.
+    """The output of the sender process. ``ok`` means: do not retry. ``answer`` is the server's reply, or the error.
 
     After a partial delivery, ``flaw`` is a warning and ``later`` lists the deferred recipients. After a failure,
     ``sent`` has the ids of the notices that arrived before it.

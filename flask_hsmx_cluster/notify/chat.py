@@ -31,18 +31,20 @@ class Request:
 
 
 def _build_slack_request(_target: Target, message: Message) -> Request:
-    text = html.escape(LocalisedLayout(message).body(), quote=False)  # <!channel> would be a mention
+    # Escaped, because <!channel> would notify everybody.
+    text = html.escape(LocalisedLayout(message).body(), quote=False)
     return Request(_encode({"text": text}), max_size=4000)
 
 
 def _build_discord_request(_target: Target, message: Message) -> Request:
     body = _encode({"content": LocalisedLayout(message).body(), "allowed_mentions": {"parse": []}})
-    return Request(body, max_size=2000, query="wait=true")  # otherwise it confirms a message that it has not saved
+    # Without wait=true, Discord confirms a message before it is saved.
+    return Request(body, max_size=2000, query="wait=true")
 
 
 def _build_google_chat_request(_target: Target, message: Message) -> Request:
-    text = LocalisedLayout(message).body().replace("<users/", "< users/")  # a mention
-    return Request(_encode({"text": text}), max_size=4000)  # it refuses every field that it does not know
+    text = LocalisedLayout(message).body().replace("<users/", "< users/")  # prevent user mentions
+    return Request(_encode({"text": text}), max_size=4000)  # Google Chat refuses unknown fields
 
 
 def _build_teams_request(_target: Target, message: Message) -> Request:
@@ -64,7 +66,7 @@ def _build_teams_request(_target: Target, message: Message) -> Request:
         "body": blocks,
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
-    # A workflow answers 202 before it posts the card, so the size is far below the limit of 28 KB.
+    # Teams answers 202 before it posts the card and reports no later failure, so stay far below its limit of 28 KB.
     return Request(_encode({"type": "message", "attachments": [attachment]}), max_size=12_000)
 
 
@@ -78,16 +80,17 @@ def _build_ntfy_request(target: Target, message: Message) -> Request:
     }
     if message.link:
         headers["Click"] = message.link
-    if target.password.startswith(_NTFY_TOKEN_PREFIX):  # any other is a signing key, which is never sent
+    if target.password.startswith(_NTFY_TOKEN_PREFIX):  # any other password is a signing key, which is never sent
         headers["Authorization"] = f"Bearer {target.password}"
-    return Request(layout.body().encode(), max_size=4000, headers=headers)  # from 4096 on it becomes an attachment
+    # Ntfy turns a body of 4096 bytes or more into an attachment.
+    return Request(layout.body().encode(), max_size=4000, headers=headers)
 
 
 def _encode(content: Json) -> bytes:
     return json.dumps(content, ensure_ascii=False).encode()
 
 
-#: What builds a request, by format.
+#: The function that builds the request of each webhook format.
 BUILDERS: dict[str, Callable[[Target, Message], Request]] = {
     "slack": _build_slack_request,
     "teams": _build_teams_request,

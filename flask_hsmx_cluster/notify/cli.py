@@ -34,7 +34,7 @@ def notify_group() -> None:
     """
 
 
-def _target_options(function: Function) -> Function:
+def _add_target_options(function: Function) -> Function:
     """Add a target's options. An omitted option keeps its value."""
     for names, kind, text in (
         ("--remind-h", int, "Hours between reminders while an alarm lasts; 0: no reminders."),
@@ -63,7 +63,7 @@ def _list() -> Output:
 @subcommand(notify_group)
 @click.argument("kind", type=click.Choice(config.KINDS))
 @click.argument("name")
-@_target_options
+@_add_target_options
 @confirm_option
 def add(**options: Any) -> Output:
     """Add a target.
@@ -75,7 +75,7 @@ def add(**options: Any) -> Output:
 
 @subcommand(notify_group)
 @click.argument("name")
-@_target_options
+@_add_target_options
 @confirm_option
 def change(**options: Any) -> Output:
     """Change a target.

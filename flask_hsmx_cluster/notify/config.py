@@ -7,7 +7,7 @@ from urllib.parse import SplitResult
 
 from ..core.settings.notify import Target
 
-__all__ = ["Target", "webhook_format"]
+__all__ = ["Target", "detect_webhook_format"]
 
 #: Host and path of each service's webhooks, by format.
 _SERVICES = {
@@ -19,7 +19,7 @@ _SERVICES = {
 }
 
 
-def webhook_format(url: SplitResult) -> str:
-    """Return the format that a URL names, or else that of its service, or else ``json``."""
+def detect_webhook_format(url: SplitResult) -> str:
+    """Return a webhook's format: the one given in its URL, else that of a known service, else ``json``."""
     services = (name for name, pattern in _SERVICES.items() if re.fullmatch(pattern, f"{url.hostname}{url.path}"))
     return url.fragment or next(services, "json")

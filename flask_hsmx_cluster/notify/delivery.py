@@ -29,7 +29,7 @@ T = TypeVar("T", bound=_Connection)
 #: Connect and reply timeouts. Servers delay on purpose and scan the content.
 SOCKET_TIMEOUT_S = 8.0
 REPLY_TIMEOUT_S = 30.0
-#: Total timeout, unless the agent allows more. An agent of version 0.1 kills this process after 30 s.
+#: Total timeout, unless the agent allows more. An agent of version 0.1 kills the sender process after 30 s.
 TOTAL_TIMEOUT_S = 20
 #: Characters of a server's answer that are shown.
 MAX_ANSWER = 200
@@ -110,11 +110,11 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
             Sentence("Check that it is reachable from this gateway."),
         )
     return DeliveryFailed(
-        Sentence("%(where)s sent an unexpected reply: %(error)s", where=where, error=excerpt(cause_of(error)))
+        Sentence("%(where)s sent an unexpected reply: %(error)s", where=where, error=shorten_reply(cause_of(error)))
     )
 
 
-def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
+def shorten_reply(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     """Shorten a server's reply to one printable line.
 
     :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
@@ -122,13 +122,14 @@ def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     text = without(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
     text = " ".join(printable_only(text[: 4 * MAX_ANSWER], " ").split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
-    return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key
+    # Return an unchanged Sentence as it is, so that it stays translatable.
+    return answer if isinstance(answer, str) and answer == text else text
 
 
 def create_tls_context(fingerprint: str) -> ssl.SSLContext:
     """Return a context that trusts the system's CAs. With a fingerprint, the caller must check the certificate."""
     context = ssl.create_default_context()
-    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets none
+    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets no minimum
     if fingerprint:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -137,7 +138,7 @@ def create_tls_context(fingerprint: str) -> ssl.SSLContext:
 
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
-    if fingerprint and not hmac.compare_digest(actual := _fingerprint(connection), fingerprint):
+    if fingerprint and not hmac.compare_digest(actual := _compute_fingerprint(connection), fingerprint):
         raise DeliveryFailed(
             Sentence(
                 "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
@@ -159,7 +160,7 @@ def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, h
         refused = failure(error, host, 0)
         try:
             with closing(connect(create_tls_context("any"))) as untrusted:
-                actual = _fingerprint(untrusted.sock)
+                actual = _compute_fingerprint(untrusted.sock)
         except Exception:
             raise refused from None
         raise DeliveryFailed(
@@ -173,5 +174,5 @@ def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, h
     return connection
 
 
-def _fingerprint(connection: Any) -> str:
+def _compute_fingerprint(connection: Any) -> str:
     return hashlib.sha256(connection.getpeercert(binary_form=True) or b"").hexdigest()

@@ -10,7 +10,7 @@ from .message import Layout, Notice
 
 
 class LocalisedLayout(Layout):
-    """For people: in the configured language and the gateway's time zone, with key, user and a link."""
+    """The layout for people: configured language, local time zone, and the alarm key, user and a link."""
 
     labels = {
         "raised": Sentence("ALARM"),

@@ -25,14 +25,14 @@ from .delivery import (
     DeliveryFailed,
     PartlyDelivered,
     connect_verified,
-    excerpt,
     failure,
+    shorten_reply,
 )
 from .localised import LocalisedLayout
 from .message import Message
 
-#: Maximum size of the TLS alert that answers a disconnect, bytes. It is never acknowledged, but is not mail content.
-MAX_ALERT = 85
+#: Size limit of the TLS alert sent after a disconnect, bytes. That much unacknowledged data is not mail content.
+MAX_TLS_ALERT_BYTES = 85
 
 _DOMAIN = re.compile(r"(?!.*localhost)([a-z0-9-]+\.)+[a-z][a-z0-9-]*", re.IGNORECASE)
 _HOST_NAME = re.compile(r"(?!localhost)[a-z0-9-]+", re.IGNORECASE)
@@ -71,25 +71,25 @@ def send(target: Target, message: Message) -> str:
     """
     mail = build_mail(target, message)
     refusals = []
-    for greeting in _list_greetings(target):
+    for greeting in _list_ehlo_names(target):
         try:
-            return _send_as(greeting, target, mail)
+            return _send_with_ehlo_name(greeting, target, mail)
         except DeliveryFailed as error:
-            if not _concerns_greeting(error.__context__):
+            if not _is_greeting_refusal(error.__context__):
                 raise
             refusals.append(error)
     remedy = Sentence("If this lasts, use a sender address of a domain that this server knows.")
     raise DeliveryFailed(refusals[0].message, _find_remedy(refusals[0].message) or remedy)
 
 
-def _concerns_greeting(error: BaseException | None) -> bool:
-    """Postfix and Exim report a refused greeting only at the sender or the recipient."""
+def _is_greeting_refusal(error: BaseException | None) -> bool:
+    """Return whether a refusal is about the EHLO name. Postfix and Exim report that only after MAIL or RCPT."""
     is_late = isinstance(error, smtplib.SMTPSenderRefused | smtplib.SMTPRecipientsRefused)
     return isinstance(error, smtplib.SMTPHeloError) or (is_late and bool(_GREETING.search(str(error))))
 
 
-def _list_greetings(target: Target) -> list[str]:
-    """Return the names to try in EHLO, without asking the DNS. An empty one means the own address.
+def _list_ehlo_names(target: Target) -> list[str]:
+    """Return the host names to try in EHLO, without DNS lookups. An empty name means the local IP address.
 
     Google's relay wants one of its customer's domains. Other servers refuse their own domain from a stranger.
     """
@@ -98,7 +98,7 @@ def _list_greetings(target: Target) -> list[str]:
     return list(dict.fromkeys([*domains, "", *filter(_HOST_NAME.fullmatch, [host])]))
 
 
-def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
+def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> str:
     host, port = mail_server(target)
     try:
         with closing(_connect(target, host, port, greeting)) as server:
@@ -112,12 +112,12 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
         return _report_outcome(target, refused, confirmed)
     except smtplib.SMTPHeloError as error:
         raise DeliveryFailed(
-            Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_reply_text(error, target))
+            Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_format_reply(error, target))
         ) from None
     except smtplib.SMTPAuthenticationError as error:
         raise DeliveryFailed(
             Sentence(
-                "%(host)s rejected the user name or password: %(error)s", host=host, error=_reply_text(error, target)
+                "%(host)s rejected the user name or password: %(error)s", host=host, error=_format_reply(error, target)
             ),
             _find_remedy(error) or Sentence("Enter them again."),
         ) from None
@@ -127,7 +127,7 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
                 "%(host)s rejected the sender %(sender)s: %(error)s",
                 host=host,
                 sender=target.sender,
-                error=_reply_text(error, target),
+                error=_format_reply(error, target),
             ),
             _find_remedy(error) or Sentence("Use a sender address that this account may use."),
         ) from None
@@ -135,11 +135,11 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
         raise DeliveryFailed(_describe_refusals(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
         raise DeliveryFailed(
-            Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=excerpt(str(error))),
+            Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=shorten_reply(str(error))),
             Sentence("Choose another encryption setting or port."),
         ) from None
     except smtplib.SMTPResponseException as error:
-        text = Sentence("%(host)s rejected the e-mail: %(error)s", host=host, error=_reply_text(error, target))
+        text = Sentence("%(host)s rejected the e-mail: %(error)s", host=host, error=_format_reply(error, target))
         if isinstance(error, smtplib.SMTPDataError) and error.smtp_code // 100 == 5:
             raise ContentRefused(text) from None
         raise DeliveryFailed(text) from None
@@ -154,7 +154,7 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
                 Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port), CHECK_PORT
             ) from None
         raise DeliveryFailed(
-            Sentence("%(host)s does not answer with valid SMTP: %(error)s", host=host, error=excerpt(str(error))),
+            Sentence("%(host)s does not answer with valid SMTP: %(error)s", host=host, error=shorten_reply(str(error))),
             CHECK_PORT,
         ) from None
     except OSError as error:
@@ -175,7 +175,7 @@ def build_mail(target: Target, message: Message) -> EmailMessage:
     if message.severity == "critical":
         mail["Importance"] = "high"
     body = layout.body()
-    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")  # not every server takes 8 bits
+    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")  # not every server accepts 8-bit bodies
     mail["Content-Language"] = message.language
     return mail
 
@@ -225,7 +225,8 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
         raise smtplib.SMTPDataError(code, text)
     content = mail.as_bytes(policy=mail.policy.clone(linesep="\r\n"))
     assert server.sock is not None
-    with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:  # smtplib closes its own at a failure
+    # Duplicate the socket, because smtplib closes the original on a failure.
+    with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:
         server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
         try:
             code, text = server.getreply()
@@ -243,7 +244,7 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
 
 def _has_unacknowledged_data(connection: socket.socket) -> bool:
     """Return whether part of the mail is still in the TCP send queue."""
-    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_ALERT
+    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_TLS_ALERT_BYTES
 
 
 def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
@@ -266,7 +267,7 @@ def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
 
 
 class _SMTP(smtplib.SMTP):
-    """Uses a long timeout for replies and the greeting. The connect timeout stays short, to reach the next address."""
+    """An SMTP client with a long reply timeout. The connect timeout stays short, so the next address is tried soon."""
 
     def getreply(self) -> tuple[int, bytes]:
         if self.sock is not None:
@@ -285,12 +286,12 @@ class _SMTP(smtplib.SMTP):
     def helo(self, name: str = "") -> tuple[int, bytes]:
         try:
             return super().helo(name)
-        except smtplib.SMTPServerDisconnected:  # it has hung up after refusing EHLO
+        except smtplib.SMTPServerDisconnected:  # the server hung up after refusing EHLO
             raise smtplib.SMTPHeloError(*self._ehlo_reply) from None
 
 
 class _SMTPS(_SMTP, smtplib.SMTP_SSL):
-    """The same with implicit TLS."""
+    """:class:`_SMTP` with implicit TLS."""
 
 
 def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
@@ -311,16 +312,18 @@ def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMT
     return connect_verified(connect, target.fingerprint, host)
 
 
-def _reply_text(error: smtplib.SMTPResponseException, target: Target) -> str:
+def _format_reply(error: smtplib.SMTPResponseException, target: Target) -> str:
     text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
     login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
-    return excerpt(f"{error.smtp_code} {text}", {login, *secrets_in(target.as_dict())})
+    return shorten_reply(f"{error.smtp_code} {text}", {login, *secrets_in(target.as_dict())})
 
 
 def _describe_refusals(refused: Refusals) -> str:
     if not refused:
         return ""
-    reasons = "; ".join(f"{address}: {code} {excerpt(text).rstrip('.')}" for address, (code, text) in refused.items())
+    reasons = "; ".join(
+        f"{address}: {code} {shorten_reply(text).rstrip('.')}" for address, (code, text) in refused.items()
+    )
     temporary = all(code // 100 == 4 for code, _ in refused.values())
     remedy = Sentence("If this persists, check its log.") if temporary else Sentence("Correct or remove the address.")
     return Sentence(

@@ -76,15 +76,15 @@ COVERED_EVENTS = (
 )
 #: Limit on the alarms in one report.
 MAX_REPORTED_ALARMS = 200
-#: A passive gateway that is not ready is an alarm after this time, s.
+#: Delay before a passive gateway that is not ready raises an alarm, s.
 NOT_READY_ALARM_DELAY_S = 60.0
 log = logging.getLogger(__name__)
 POLL_INTERVAL_S = 3.0
 #: The job's interval while there is no target, s.
 IDLE_INTERVAL_S = 10.0
-#: A passive gateway reports at least this often, s.
+#: A passive gateway forwards its alarms to the active gateway at least this often, s.
 FORWARD_INTERVAL_S = 30.0
-#: How long its report is valid, s.
+#: How long the alarms that the passive gateway has forwarded stay valid, s.
 MAX_REPORT_AGE_S = 90.0
 #: A passive gateway notifies directly after failing to forward for this long, s.
 FORWARD_TIMEOUT_S = 15.0
@@ -114,7 +114,7 @@ def collect_alarms(rows: Iterable[AlarmText], node: str, other: str, gateway: st
 
 
 def identify_alarm(key: str, node: str, other: str) -> str:
-    """Return an alarm's identity, which is equal on both gateways. One gateway's alarm ends in ``@`` and its id."""
+    """Return an id for an alarm that is equal on both gateways. A per-gateway alarm ends in ``@<node id>``."""
     if key.startswith(SHARED_ALARMS):
         return key
     if key.startswith("peer_"):  # relayed from the peer
@@ -141,7 +141,7 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
 
 
 def find_not_ready_alarm(status: Summary) -> Alarm | None:
-    """Return the alarm that a failover would not work, if it would not and no other alarm says so."""
+    """Return an alarm if the cluster is not ready to fail over and no other alarm reports that."""
     explained = (
         any(alarm["severity"] == "critical" for alarm in status["alarms"]) or status["node"]["maintenance_left_s"]
     )
@@ -159,7 +159,7 @@ def find_not_ready_alarm(status: Summary) -> Alarm | None:
 
 
 class NotifyManager(Manager):
-    """Collects, decides and sends. Its job never waits for a server.
+    """Collects alarms and events, and notifies the targets. Its periodic job never waits for a server.
 
     :param send: starts to send a message; replaced in tests.
     """
@@ -197,7 +197,7 @@ class NotifyManager(Manager):
         return {"notifications": (lambda: POLL_INTERVAL_S if self.targets() else IDLE_INTERVAL_S, self.poll)}
 
     def targets(self) -> dict[str, Target]:
-        """Return the targets in force that are switched on, by name."""
+        """Return the enabled targets of the applied settings, by name."""
         settings = self._cluster.settings()
         return {target.name: target for target in settings.notify if target.enabled} if settings else {}
 
@@ -238,7 +238,7 @@ class NotifyManager(Manager):
                 self._senders.pop(name).kill()
         for name, target in targets.items():
             state = states.setdefault(name, TargetState())
-            if self._known_targets.get(name, target) != target:  # it was edited, so try it again at once
+            if self._known_targets.get(name, target) != target:  # the target was edited, so retry at once
                 state.warning = ""
                 state.next_at = 0.0
         self._known_targets = targets
@@ -290,7 +290,7 @@ class NotifyManager(Manager):
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
             state = self._state_file.targets[name]
-            limits = limits_of(target)
+            limits = build_limits(target)
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             state.add_events(self._events, now, limits)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
@@ -301,7 +301,7 @@ class NotifyManager(Manager):
         self._events = []
 
     def _get_peer_alarms(self, status: Summary, now: float) -> tuple[dict[str, Notice], set[str]]:
-        """Return the peer's alarms, and its id if they are unknown at present."""
+        """Return the peer's alarms. While they are unknown, also return the peer's id."""
         peer = status["peer"]["id"] if status["peer"] else ""
         if self._peer_report and self._peer_report[1] == peer and now - self._peer_report[0] < MAX_REPORT_AGE_S:
             return self._peer_report[2], set()
@@ -311,7 +311,7 @@ class NotifyManager(Manager):
         return name not in self._senders and len(self._senders) < MAX_SENDERS
 
     def _retry_deferred(self, targets: dict[str, Target]) -> None:
-        """Retry deferred recipients. This runs in either role, because the peer does not know them."""
+        """Resend to deferred recipients. A passive gateway does this too, because deferrals are not forwarded."""
         now = boot_time_s()
         for name, target in targets.items():
             state = self._state_file.targets[name]
@@ -335,10 +335,16 @@ class NotifyManager(Manager):
         config = self._config
         settings = self._cluster.require_settings()
         return Message(
-            config.node_name, settings.cluster_id, timestamp, news, dropped, config.language, self._status_page_url()
+            config.node_name,
+            settings.cluster_id,
+            timestamp,
+            news,
+            dropped,
+            config.language,
+            self._build_status_page_url(),
         )
 
-    def _status_page_url(self) -> str:
+    def _build_status_page_url(self) -> str:
         """Return the URL of the status page. While this gateway is not active, the virtual IP may be dead."""
         cluster = self._cluster
         config = self._config
@@ -381,9 +387,9 @@ class NotifyManager(Manager):
         now = boot_time_s()
         alarms = list(own.values())
         with self._lock:
-            # Notices that are being sent from here would arrive twice.
+            # Do not forward notices that this gateway is sending right now: they would arrive twice.
             waiting = {
-                name: state.notices_to_forward()
+                name: state.list_notices_to_forward()
                 for name, state in self._state_file.targets.items()
                 if name not in self._senders
             }
@@ -439,11 +445,11 @@ class NotifyManager(Manager):
             self._sync_targets(targets)
             self._peer_report = now, request.sender, alarms
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
-            new = received - self._received_ids.keys()  # they are repeated after a lost reply
+            new = received - self._received_ids.keys()  # the peer resends notices after a lost reply
             self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
-                self._state_file.targets[name].add_events(fresh, now, limits_of(target))
+                self._state_file.targets[name].add_events(fresh, now, build_limits(target))
             self._state_file.save()
             return {"told": {name: self._state_file.targets[name].export_history(now) for name in targets}}
 
@@ -488,7 +494,7 @@ class NotifyManager(Manager):
 
     @provides(api.STATUS)
     def get_status(self) -> list[api.TargetStatus]:
-        """Return the state of each enabled target on this gateway. Without any, nobody is notified."""
+        """Return the state of each enabled target on this gateway."""
         now = boot_time_s()
         targets = self.targets()
         is_sender = self.is_sender or self._cluster.role() == "active"
@@ -508,7 +514,7 @@ class NotifyManager(Manager):
             ]
 
     def alarms(self) -> list[Alarm]:
-        """Return which targets are not reached, or only in part."""
+        """Return an alarm for each target to which delivery fails, fully or for some recipients."""
         with self._lock:
             return [
                 Alarm(
@@ -526,7 +532,7 @@ class NotifyManager(Manager):
             ]
 
     def cancel(self) -> None:
-        """Abort running senders. The next agent sends their messages again."""
+        """Abort the running sender processes. Their messages are sent again after the agent restarts."""
         with self._lock:
             self._collect_results()  # so that delivered messages are not repeated
             for sender in self._senders.values():
@@ -548,7 +554,7 @@ def _record_result(state: TargetState, sender: SenderProcess, arrived: bool, ans
     else:
         news = tuple(notice for notice in news if arrived or notice.id in sender.sent)
         state.delivered(news, now, wall_time())
-        if sender.warning or not sender.deferred_recipients:  # a deferred recipient is not known to be reachable
+        if sender.warning or not sender.deferred_recipients:  # keep the old warning while recipients are only deferred
             state.warning = sender.warning
         if sender.deferred_recipients:
             state.defer(news, sender.deferred_recipients, answer, now)
@@ -558,5 +564,5 @@ def _describe_start_failure(error: OSError) -> str:
     return Sentence("The sending process cannot be started: %(why)s.", why=cause_of(error))
 
 
-def limits_of(target: Target) -> Limits:
+def build_limits(target: Target) -> Limits:
     return Limits(target.least, target.repeat_min * 60.0, target.remind_h * 3600.0)

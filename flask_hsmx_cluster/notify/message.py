@@ -17,7 +17,7 @@ KINDS = ("raised", "over", "passed", "reminder", "event", "test")
 #: Longest text of a notice, characters.
 MAX_TEXT_LENGTH = 600
 #: Longest subject, characters.
-MAX_SUBJECT = 150
+MAX_SUBJECT_LENGTH = 150
 #: Programs match these words in syslog and webhooks.
 _LABELS = {
     "raised": "ALARM",
@@ -38,7 +38,7 @@ def clean(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError("expected a text")
     if len(value) <= MAX_TEXT_LENGTH and value.isprintable():
-        return value  # a sentence keeps its key
+        return value  # unchanged, so that a Sentence stays translatable
     return printable_only(value[:MAX_TEXT_LENGTH], " ")
 
 
@@ -61,7 +61,7 @@ class NoticeJson(TypedDict):
 
 
 class MessageJson(TypedDict):
-    """``sentences`` has the keys that keep the texts translatable."""
+    """The JSON form of a message. ``sentences`` holds the translation keys of its texts."""
 
     gateway: str
     cluster: str
@@ -104,7 +104,7 @@ class Notice:
         return self.severity == "critical"
 
     def named(self) -> Notice:
-        """Return the notice with an id."""
+        """Return the notice with a unique id, generating one if it has none."""
         return self if self.id else replace(self, id=uuid4().hex)
 
     def as_dict(self) -> NoticeJson:
@@ -120,8 +120,8 @@ class Notice:
         return read(cls, data)
 
 
-def at_least(severity: str, least: str) -> bool:
-    """Return whether a severity is no less than another one."""
+def is_at_least(severity: str, least: str) -> bool:
+    """Return whether a severity reaches a minimum severity."""
     return SEVERITIES.index(severity) >= SEVERITIES.index(least)
 
 
@@ -173,7 +173,7 @@ class Layout:
         first, *others = _sort_by_urgency(self.message.news)
         more = f" (+{len(others)})" if others else ""
         text = f"[{self.message.gateway}] {self.translate(self.labels[first.kind])}: {self.translate(first.text)}"
-        room = MAX_SUBJECT - len(more)
+        room = MAX_SUBJECT_LENGTH - len(more)
         return (text if len(text) <= room else text[: room - 1] + "…") + more
 
     def body(self) -> str:

@@ -22,7 +22,7 @@ _ENCLOSED = re.compile(r"""<(.*)>|"(.*)"|'(.*)'""")
 _SYSLOG = re.compile(r"(?:(udp|tcp|syslog)(?:://|[: ](?![0-9]+$))|(@@?))?([^/]+)/?", re.IGNORECASE)
 _TRANSPORT_LAST = re.compile(r"^([^/]+?)(?:/| \(?)(udp|tcp)\)?$", re.IGNORECASE)
 _FINGERPRINT_LABEL = re.compile(r"^sha-?256(?: fingerprint)? ?[:=]?")
-#: The transport that a port of syslog implies, if it is not UDP. TLS is not supported, and is refused.
+#: The transport implied by a syslog port, where it is not UDP. TLS is listed so that it can be refused.
 _SYSLOG_TRANSPORTS = {"601": "tcp", "6514": "tls"}
 
 
@@ -51,8 +51,8 @@ def parse_mailboxes(text: str) -> list[str]:
     if MAILBOX.fullmatch(text):
         return [text]
     text = re.sub("[“”„]", '"', _BRACKETED.sub(r"<\1>", tidy(text)))
-    words = (enclosed or bare for enclosed, bare in _RECIPIENT.findall(text))
-    return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _unquote(word)) for word in words if word))
+    candidates = (enclosed or bare for enclosed, bare in _RECIPIENT.findall(text))
+    return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _unquote(word)) for word in candidates if word))
 
 
 def _is_text(value: object) -> bool:

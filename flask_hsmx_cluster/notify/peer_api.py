@@ -13,7 +13,7 @@ from .policy import HistoryEntry
 
 
 class AlarmText(TypedDict):
-    """What a notice needs of an alarm."""
+    """The fields of an alarm from which a notice is built."""
 
     key: Line
     severity: str
@@ -22,20 +22,20 @@ class AlarmText(TypedDict):
 
 
 class ReportedAlarm(AlarmText):
-    """The receiver derives ``ident`` and ``gateway`` itself."""
+    """An alarm that the passive gateway forwards. The receiver derives ``ident`` and ``gateway`` itself."""
 
     ident: NotRequired[str]
     gateway: NotRequired[str]
 
 
 class NotificationHistory(TypedDict):
-    """``told`` has the history of each target, by its name."""
+    """The notices already delivered. ``told`` maps each target's name to its history."""
 
     told: dict[str, list[HistoryEntry]]
 
 
 class ForwardNotices(PeerRequest[NotificationHistory], name="news", timeout_s=3.0):
-    """``waiting`` has the queue of each target, by its name. The texts stay translatable."""
+    """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue."""
 
     events: list[Notice]
     alarms: list[ReportedAlarm]

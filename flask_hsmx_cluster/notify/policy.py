@@ -12,7 +12,7 @@ from typing import Annotated, NotRequired, TypedDict
 from ..core.i18n.sentence import Sentence, joined
 from ..core.settings.notify import SEVERITIES
 from ..core.values import between
-from .message import Notice, at_least
+from .message import Notice, is_at_least
 
 #: Notices within this time are batched into one message, s.
 BATCH_DELAY_S = 3.0
@@ -135,14 +135,14 @@ class TargetState:
         gone: Collection[str] = (),
         grace: bool = False,
     ) -> None:
-        """Take the alarms that hold now, and queue a notice for each that was raised or cleared.
+        """Compare the current alarms with the history, and queue a notice for each raised or cleared alarm.
 
         :param timestamp: the present wall time, ISO.
         :param unseen: ids of gateways whose alarms are unknown at present; these are not cleared.
         :param gone: ids of gateways that have left; their alarms end without a notice.
         :param grace: this gateway has just started, so nothing is cleared yet.
         """
-        current = {ident: alarm for ident, alarm in alarms.items() if at_least(alarm.severity, limits.least)}
+        current = {ident: alarm for ident, alarm in alarms.items() if is_at_least(alarm.severity, limits.least)}
         for ident, alarm in current.items():
             self._on_alarm_present(alarm, now, timestamp, limits)
             self.present.add(ident)
@@ -158,7 +158,7 @@ class TargetState:
     def add_events(self, events: Iterable[Notice], now: float, limits: Limits) -> None:
         """Queue the events that are severe enough."""
         for event in events:
-            if at_least(event.severity, limits.least):
+            if is_at_least(event.severity, limits.least):
                 self._enqueue(event, now)
         self._trim_queue()
 
@@ -213,7 +213,8 @@ class TargetState:
         self.histories[alarm.ident] = AlarmHistory(new, now)
         for index, notice in enumerate(self.waiting):
             if notice.ident == alarm.ident and notice.kind == "raised":
-                if not at_least(notice.severity, new.severity):  # a new id: the milder notice may be in transit
+                # The escalated notice gets a new id, because the milder notice may be in transit.
+                if not is_at_least(notice.severity, new.severity):
                     self.waiting[index] = new.named()
                 return
         self._enqueue(new, now)
@@ -222,7 +223,7 @@ class TargetState:
         if not self.waiting:
             self.waits_since = now
         self.waiting.append(notice.named())
-        if notice.is_critical and notice.kind == "raised":  # it does not wait out an hour of back-off
+        if notice.is_critical and notice.kind == "raised":  # a critical alarm shortens a long retry delay
             self.next_at = min(self.next_at, now + MIN_MESSAGE_INTERVAL_S)
 
     def _trim_queue(self) -> None:
@@ -245,7 +246,7 @@ class TargetState:
     # -- sending ----------------------------------------------------------------------------------------------
 
     def due(self, now: float) -> tuple[Notice, ...]:
-        """Return what is to be sent now; empty: nothing."""
+        """Return the notices that are due to be sent now."""
         is_due = self.waiting and now >= self.next_at and now - self.waits_since >= BATCH_DELAY_S
         return tuple(self.waiting) if is_due else ()
 
@@ -300,12 +301,12 @@ class TargetState:
         self.histories = {entry["news"].ident: AlarmHistory.from_entry(entry, now) for entry in entries[:MAX_HISTORY]}
         self.present = {ident for ident, history in self.histories.items() if history.open}
 
-    def notices_to_forward(self) -> list[Notice]:
+    def list_notices_to_forward(self) -> list[Notice]:
         """Return the notices to forward. The peer derives those of raised alarms itself."""
         return [notice for notice in self.waiting if notice.kind not in ("raised", "reminder")]
 
     def drop_forwarded(self, forwarded_ids: Collection[str]) -> None:
-        """Drop the forwarded notices, and those that the active gateway derives itself. It sends from now on."""
+        """Drop the notices for which the active gateway is now responsible, and reset the delivery state."""
         self.waiting = [
             notice
             for notice in self.waiting

@@ -16,13 +16,13 @@ from ..core.rpc.worker_process import BARE, parse_message
 from ..core.settings.notify import Target
 from .message import Message
 
-#: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
+#: A sender process is killed after this time, s. A test message has less time, because an operator is waiting.
 SEND_TIMEOUT_S = 130.0
 TEST_SEND_TIMEOUT_S = 30.0
 #: The sender's own timeout is this much shorter, s.
 TIMEOUT_MARGIN_S = 10.0
 #: Limit on the sender's output, bytes.
-MAX_OUTPUT = 65536
+MAX_OUTPUT_BYTES = 65536
 
 
 class SenderProcess:
@@ -45,7 +45,7 @@ class SenderProcess:
         self._began_at = boot_time_s()
         self._output = _open_memory_file()
         try:
-            with _open_memory_file() as request:  # a full pipe would block
+            with _open_memory_file() as request:  # a file instead of a pipe, because writing to a full pipe would block
                 request.write(json.dumps(arguments).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
@@ -68,7 +68,7 @@ class SenderProcess:
             return False, Sentence("Sending timed out.")
         with self._output:
             self._output.seek(0)
-            return self._parse_output(self._output.read(MAX_OUTPUT))
+            return self._parse_output(self._output.read(MAX_OUTPUT_BYTES))
 
     def wait(self) -> tuple[bool, str]:
         """Wait for the result, and return it."""

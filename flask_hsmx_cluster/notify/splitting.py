@@ -17,9 +17,9 @@ from ..core.settings.notify import SEVERITIES
 from .delivery import ContentRefused, DeliveryFailed, PartlyDelivered
 from .message import Message, Notice
 
-#: Between the parts of a message, s. Slack and Google Chat take one message a second.
+#: Delay between the parts of a message, s. Slack and Google Chat accept one message per second.
 PART_INTERVAL_S = 1.1
-#: No further part is begun after this time, s, so that the agent learns which have arrived before it gives up.
+#: No further part is sent after this time, s, so that the agent gets the partial result before it kills the sender.
 PARTS_TIMEOUT_S = 60
 #: Length of a shortened notice, characters.
 SHORT_LENGTH = 160
@@ -53,9 +53,9 @@ class Delivery:
             except ContentRefused as refusal:
                 if len(part.news) > 1:
                     size = len(part.news) // 2
-                    waiting = _most_severe_first(waiting)
+                    waiting = _sort_by_severity(waiting)
                     continue
-                self._send_refused(part, refusal)
+                self._resend_refused_notice(part, refusal)
             self.sent += [notice.id for notice in part.news]
             waiting = waiting[size:]
             if waiting:
@@ -71,8 +71,8 @@ class Delivery:
                 recipient for recipient in partly.deferred_recipients if recipient not in self.deferred_recipients
             ]
 
-    def _send_refused(self, part: Message, refusal: ContentRefused) -> None:
-        """Send as much of a refused notice as the receiver takes."""
+    def _resend_refused_notice(self, part: Message, refusal: ContentRefused) -> None:
+        """Retry a refused notice in reduced forms, until the receiver accepts one."""
         [notice] = part.news
         attempts = [replace(part, news=(shorter,), link="") for shorter in _shorten(notice)]
         if not refusal.permanent:
@@ -83,9 +83,9 @@ class Delivery:
                 return self._send_part(attempt)
         if notice.kind == "test":
             raise refusal
-        self._send_part(replace(part, news=(_substitute(notice),), link=""))
+        self._send_part(replace(part, news=(_build_substitute_notice(notice),), link=""))
         time.sleep(PART_INTERVAL_S)
-        try:  # an outage may have ended just now
+        try:  # retry once: the refusal may have come from an outage that has just ended
             return self._send_part(part)
         except ContentRefused as error:
             self.warning = Sentence("The notification %(key)s was refused: %(why)s", key=notice.key, why=error.message)
@@ -97,14 +97,14 @@ def _shorten(notice: Notice) -> Iterator[Notice]:
     yield replace(notice, text=Sentence("%(name)s: see the status page.", name=notice.key), remedy="")
 
 
-def _substitute(notice: Notice) -> Notice:
-    """Return an alarm that has nothing of a refused notice but its urgency."""
+def _build_substitute_notice(notice: Notice) -> Notice:
+    """Return a generic notice with the severity of a refused notice, but none of its text."""
     severity = "critical" if notice.severity == "critical" and notice.kind != "over" else "warning"
     text = Sentence("A notification was refused. See the status page.")
     return Notice("raised", _REFUSED_KEY, _REFUSED_KEY, notice.gateway, severity, text, at=notice.at).named()
 
 
-def _most_severe_first(news: Sequence[Notice]) -> tuple[Notice, ...]:
+def _sort_by_severity(news: Sequence[Notice]) -> tuple[Notice, ...]:
     """Sort by alarm. The notices of one alarm keep their order, so that an old all-clear does not arrive last."""
     ranks: dict[str, int] = {}
     for notice in news:

@@ -64,7 +64,7 @@ class StateFile:
         """Write the state if it has changed."""
         now = boot_time_s()
         states = {name: state.to_stored(now) for name, state in self.targets.items()}
-        content = json.dumps([write(_without_ages(states)), self.last_event_id])
+        content = json.dumps([write(_zero_ages(states)), self.last_event_id])
         if content == self._written:
             return
         data = {"at": asdict(Moment.after()), "seen": self.last_event_id, "voices": write(states)}
@@ -77,5 +77,5 @@ class StateFile:
             self._trouble.over()
 
 
-def _without_ages(states: _StoredTargets) -> _StoredTargets:
+def _zero_ages(states: _StoredTargets) -> _StoredTargets:
     return {name: {**state, "said": [{**row, "age_s": 0} for row in state["said"]]} for name, state in states.items()}

@@ -56,10 +56,10 @@ def send(target: Target, message: Message) -> str:
 
 def format_rfc5424(notice: Notice, gateway: str) -> bytes:
     """Format a notice as in RFC 5424."""
-    at = _header_field(notice.at, 32)
-    host = _header_field(gateway, 255)
-    key = _header_field(notice.key, 32)
-    head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
+    at = _format_header_field(notice.at, 32)
+    host = _format_header_field(gateway, 255)
+    key = _format_header_field(notice.key, 32)
+    head = f"<{_compute_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
     return _truncate(f"{head}\ufeff{message.format_line(notice)}")
 
 
@@ -70,10 +70,12 @@ def format_local(notice: Notice) -> bytes:
     except (ValueError, OverflowError):  # an invalid time from the peer
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
-    return _truncate(f"<{_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_line(notice)}")
+    return _truncate(
+        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_line(notice)}"
+    )
 
 
-def _priority(notice: Notice) -> int:
+def _compute_priority(notice: Notice) -> int:
     return _FACILITY + (_SEVERITY["info"] if notice.kind == "over" else _SEVERITY[notice.severity])
 
 
@@ -81,7 +83,7 @@ def _truncate(text: str) -> bytes:
     return text.encode()[:MAX_SIZE].decode(errors="ignore").encode()
 
 
-def _header_field(text: str, max_length: int) -> str:
+def _format_header_field(text: str, max_length: int) -> str:
     return "".join(char if "!" <= char <= "~" else "_" for char in text)[:max_length] or "-"
 
 

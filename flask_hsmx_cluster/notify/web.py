@@ -61,7 +61,7 @@ class TargetForm(EntryForm):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         for field in self:
-            field.id = f"{self.kind}-{field.id}"  # the three forms are on one page
+            field.id = f"{self.kind}-{field.id}"  # ids must be unique, because three forms share one page
         self.least.choices = [
             ("warning", _("Warning and critical")),
             ("critical", _("Critical only")),
@@ -157,7 +157,7 @@ def test_target(name: str) -> PageResponse:
 def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -> list[Finding]:
     """Return the findings about an entered target.
 
-    :param wanted: the settings with it; ``present``: those in force.
+    :param wanted: the settings including the target; ``present``: the applied settings.
     """
     path = TARGETS.path(wanted, row["name"])
     if findings := list(notify.check_sizes(row, path)):
@@ -168,7 +168,7 @@ def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -
 
 
 def describe_state(row: TargetJson, state: TargetStatus | None) -> tuple[str, str, str]:
-    """Return sign, kind (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
+    """Return the symbol, style (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
     if not row["enabled"]:
         return "–", "", _("Disabled.")
     if state is None:

@@ -16,21 +16,21 @@ from ..core.rpc.http_tls import read_body
 from ..core.settings.notify import Target, webhook
 from ..errors import cause_of
 from .chat import BUILDERS, Request
-from .config import webhook_format
+from .config import detect_webhook_format
 from .delivery import (
     REPLY_TIMEOUT_S,
     SOCKET_TIMEOUT_S,
     ContentRefused,
     DeliveryFailed,
     connect_verified,
-    excerpt,
     failure,
+    shorten_reply,
 )
 from .message import Layout, Message
 
 #: Maximum number of response bytes to read.
 MAX_REPLY_BYTES = 4096
-#: Errors that concern the URL, the login, the rate or an outage. Receivers refuse a size or a text with any other.
+#: HTTP statuses that indicate a wrong URL, login, rate limit or outage. Any other error may be due to the content.
 _RECEIVER_STATUSES = (401, 404, 405, 407, 408, 410, 429, 503, 504)
 _SEE_LOG = Sentence("See the receiver's log.")
 
@@ -44,7 +44,7 @@ def send(target: Target, message: Message) -> str:
     secrets = secrets_in(target.as_dict())
     host = url.hostname or ""
     port = url.port or (443 if url.scheme == "https" else 80)
-    request = _build_request(webhook_format(url), target, message)
+    request = _build_request(detect_webhook_format(url), target, message)
     query = "&".join(filter(None, (url.query, request.query)))
     path = (url.path or "/") + (f"?{query}" if query else "")
     try:
@@ -66,13 +66,13 @@ def send(target: Target, message: Message) -> str:
             Sentence(
                 "%(host)s does not answer with valid HTTP: %(error)s",
                 host=host,
-                error=excerpt(cause_of(error), secrets),
+                error=shorten_reply(cause_of(error), secrets),
             ),
             Sentence("Check the port."),
         ) from None
     except OSError as error:
         raise failure(error, host, port) from None
-    status = f"{answer.status} {excerpt(answer.reason, secrets)}"
+    status = f"{answer.status} {shorten_reply(answer.reason, secrets)}"
     if 300 <= answer.status < 400:
         raise DeliveryFailed(
             Sentence(
@@ -164,7 +164,7 @@ def build_headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
 def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
-        return excerpt(read_body(answer, MAX_REPLY_BYTES), secrets)
+        return shorten_reply(read_body(answer, MAX_REPLY_BYTES), secrets)
     except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
         return ""
 

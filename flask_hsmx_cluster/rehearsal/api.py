@@ -49,7 +49,7 @@ class ComparisonJson(TypedDict):
 
 
 class SheetSummary(TypedDict):
-    """A sheet without its details. :class:`.sheet.Sheet` has the meaning of each field."""
+    """The summary of a rehearsal's result sheet. :class:`.sheet.Sheet` documents the fields."""
 
     id: str
     number: int
@@ -81,7 +81,7 @@ class SheetJson(SheetSummary):
 
 @named("Window")
 class WindowStatus(TypedDict):
-    """The weekly window. ``opens_at`` is None if this gateway does not know its time zone."""
+    """The weekly time window for rehearsals. ``opens_at`` is None if its time zone is unknown here."""
 
     day: str
     time: str
@@ -93,7 +93,7 @@ class WindowStatus(TypedDict):
 
 
 class Plan(TypedDict):
-    """A rehearsal would now fail over from ``first`` to ``second``, and compare the data if it is ``shared``."""
+    """The next rehearsal: it fails over from ``first`` to ``second``, and compares the data if ``shared``."""
 
     first: str
     second: str
@@ -104,7 +104,7 @@ class Plan(TypedDict):
 
 @named("Rehearsals")
 class RehearsalOverview(TypedDict):
-    """``running`` and ``alarm`` are ids: of the sheet that is under way, and of the one whose failure is an alarm."""
+    """The state of rehearsals. ``running`` and ``alarm`` are the ids of the running and the failed rehearsal."""
 
     obstacles: list[FindingJson]
     plan: Plan | None
@@ -115,14 +115,14 @@ class RehearsalOverview(TypedDict):
 
 
 class WindowChange(TypedDict):
-    """``delivered`` says whether the other gateway has the change."""
+    """The result of changing the weekly window. ``delivered`` says whether the peer has received the change."""
 
     window: WindowStatus | None
     delivered: bool
 
 
 class Dismissal(TypedDict):
-    """``dismissed`` is the id of the failed rehearsal's sheet."""
+    """The result of dismissing an alarm. ``dismissed`` is the id of the failed rehearsal."""
 
     dismissed: str
     delivered: bool

@@ -25,7 +25,7 @@ _STATES: dict[str, Literal["good", "bad", "pending"]] = {
 
 
 def find_obstacles(status: Status) -> Iterator[Finding]:
-    """Yield what forbids a rehearsal now."""
+    """Yield the findings that prevent a rehearsal now."""
     cluster = status["cluster"]
     peer = status["peer"]
     if cluster is None or peer is None:
@@ -65,10 +65,10 @@ def find_obstacles(status: Status) -> Iterator[Finding]:
 
 
 def list_services(status: Status) -> list[ServiceResult]:
-    """Return everything that follows the role on a gateway that has just become active, faults first."""
+    """Return the state of the services on a gateway that has just become active, failed services first."""
     services = services_api.STATUS.of(status)
     stage = services["stage"] if services else ""
-    settled = stage in ("", ACTIVE)  # until then, the rows are those of the passive role
+    settled = stage in ("", ACTIVE)  # until the gateway has activated, the rows still describe the passive role
     results = []
     for kind, name, state, problem in _list_rows(status):
         verdict = _STATES.get(state, "pending") if settled else "pending"

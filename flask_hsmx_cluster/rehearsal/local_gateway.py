@@ -23,7 +23,10 @@ from .sheet import MAX_SERVICES, MAX_TEXT
 
 
 class LocalGateway:
-    """:param hand_over: the ordinary failover of an active gateway."""
+    """Carries out a rehearsal's requests on this gateway.
+
+    :param hand_over: the ordinary failover of an active gateway.
+    """
 
     def __init__(
         self,
@@ -44,7 +47,7 @@ class LocalGateway:
         self._prober: Prober | None = None
 
     def send(self, request: PeerRequest[Reply]) -> Reply:
-        """Answer a request of this gateway's own rehearsal, which thus treats both gateways alike."""
+        """Handle a request locally, so that a rehearsal can address both gateways through one interface."""
         return Dispatcher(PeerRequest, self).dispatch(request)
 
     @handles(peer_api.GetGatewayState)

@@ -24,17 +24,17 @@ from .sheet import Sheet, Time
 from .window import Window
 
 log = logging.getLogger(__name__)
-#: A year of weekly rehearsals, and some on demand.
+#: Maximum number of stored results: a year of weekly rehearsals, plus some manual ones.
 MAX_SHEETS = 60
-#: Used windows that are remembered: a clock that is set back opens none of them again.
-MAX_USED = 16
+#: The number of used windows to remember, so that setting the clock back does not reopen them.
+MAX_USED_WINDOWS = 16
 
 
 @dataclass(frozen=True)
 class Book:
-    """One gateway's copy.
+    """One gateway's copy of the rehearsal results and the weekly window.
 
-    :param window_revision: the later change of the window has the higher one.
+    :param window_revision: rises with each change of the window.
     :param used: the openings of windows that have had their rehearsal.
     :param dismissed: no sheet up to this number raises an alarm.
     :param sheets: newest first.
@@ -43,19 +43,19 @@ class Book:
     cluster_id: Text
     window: Window | None = None
     window_revision: Annotated[int, between(0, 2**53)] = 0
-    used: Annotated[tuple[Time, ...], max_length(MAX_USED)] = ()
+    used: Annotated[tuple[Time, ...], max_length(MAX_USED_WINDOWS)] = ()
     dismissed: Count = 0
     sheets: Annotated[tuple[Sheet, ...], max_length(MAX_SHEETS)] = ()
 
     def merged(self, other: Book) -> Book:
-        """Return the newer of everything. Of two simultaneous changes of the window, its withdrawal wins."""
+        """Merge two copies, taking the newer of each entry. Of two simultaneous window changes, a withdrawal wins."""
         newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
         sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
         return Book(
             self.cluster_id,
             newer.window,
             newer.window_revision,
-            tuple(sorted({*self.used, *other.used})[-MAX_USED:]),
+            tuple(sorted({*self.used, *other.used})[-MAX_USED_WINDOWS:]),
             max(self.dismissed, other.dismissed),
             tuple(sorted(sheets.values(), key=lambda sheet: (sheet.number, sheet.id), reverse=True)[:MAX_SHEETS]),
         )
@@ -63,7 +63,7 @@ class Book:
     def running(self) -> Sheet | None:
         return next((sheet for sheet in self.sheets if sheet.result == "running"), None)
 
-    def unresolved_failure(self) -> Sheet | None:
+    def find_unresolved_failure(self) -> Sheet | None:
         """Return the last failed rehearsal, unless a later one has passed or somebody has dismissed it."""
         last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
         return last if last and last.result == "failed" and last.number > self.dismissed else None
@@ -87,7 +87,7 @@ class _BookWithSentenceKeys(Book):
 
 
 class Logbook:
-    """The book on the disk. Thread-safe.
+    """Stores the rehearsal results and the weekly window on disk. Thread-safe.
 
     :param cluster_id: returns the present cluster's id. The book of a former cluster counts as empty.
     """
@@ -97,7 +97,7 @@ class Logbook:
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._book = Book("")
-        self._runs: tuple[tuple[float, float], ...] = ()  # from and until when rehearsals ran, boot time in s
+        self._runs: tuple[tuple[float, float], ...] = ()  # start and end of each rehearsal, boot time in s
         try:
             self._book = Book.from_json(json.loads(path.read_bytes()))
         except FileNotFoundError:

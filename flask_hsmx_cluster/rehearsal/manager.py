@@ -39,14 +39,16 @@ WATCH_INTERVAL_S = 2.0
 #: A rehearsal has failed if the gateway that conducts it does not answer for this long, s.
 CONDUCTOR_TIMEOUT_S = 15.0
 SHEETS_PER_MESSAGE = 4
-#: The age of a role in the status is only this exact, s.
+#: Precision of the role's age in the status, s.
 AGE_ERROR_S = 0.1
-#: A window does not open if the gateways' clocks differ by more, s: one of them is wrong.
+#: Maximum clock difference between the gateways, s. Above it, the weekly rehearsal does not start.
 MAX_CLOCK_DIFFERENCE_S = 300.0
 
 
 class RehearsalManager(Manager):
-    """Its job wakes an idle agent once a minute.
+    """Starts and stops rehearsals, and synchronises their results with the peer.
+
+    Its periodic job wakes an idle agent once a minute.
 
     :param comparer: None if the database is never shared.
     :param wake: runs a job now.
@@ -75,7 +77,7 @@ class RehearsalManager(Manager):
         self._begin_lock = threading.Lock()
         self._run: Run | None = None
         self._peer_revisions: dict[str, int] = {}
-        self._synced: tuple[str, Book] | None = None  # the other gateway's id, and the book that both have
+        self._synced: tuple[str, Book] | None = None  # the peer's id, and the book as it was last synchronised
         self._peer_problem: Finding | None = None
         self._last_contact_at = boot_time_s()
         self._clock_difference_s = 0.0
@@ -95,14 +97,14 @@ class RehearsalManager(Manager):
         book = self._logbook.book
         status = self._get_status()
         if self._peer_id() and self._synced is None:
-            self._wake(JOB)  # a gateway that has just joined
+            self._wake(JOB)  # send the logbook to a peer that has just joined
         running = book.running()
-        unresolved_failure = book.unresolved_failure()
+        find_unresolved_failure = book.find_unresolved_failure()
         return {
             "obstacles": [finding.as_dict() for finding in self._find_obstacles(status)],
             "plan": self._make_plan(status),
             "running": running.id if running else None,
-            "alarm": unresolved_failure.id if unresolved_failure else None,
+            "alarm": find_unresolved_failure.id if find_unresolved_failure else None,
             "window": self._describe_window(book),
             "sheets": [sheet.summarize() for sheet in book.sheets],
         }
@@ -131,7 +133,7 @@ class RehearsalManager(Manager):
 
     @handles(api.StopRehearsal)
     def stop_rehearsal(self) -> api.SheetJson:
-        """A stopped rehearsal still fails back if it was begun with a failback."""
+        """Stop the running rehearsal. It still fails back if a failback was requested."""
         running = self._logbook.book.running()
         if running is not None and running.conductor != self._cluster.node_id:
             self._rpc.send(peer_api.StopForPeer())
@@ -156,7 +158,7 @@ class RehearsalManager(Manager):
 
     @handles(api.DismissFailure)
     def dismiss_failure(self) -> api.Dismissal:
-        if (failed := self._logbook.book.unresolved_failure()) is None:
+        if (failed := self._logbook.book.find_unresolved_failure()) is None:
             raise RequestRefused(Sentence("There is no alarm to dismiss."))
         self._logbook.add(Book(self._cluster_id(), dismissed=failed.number), durable=True)
         text = Sentence("The alarm of rehearsal %(number)s was dismissed.", number=failed.number)
@@ -176,7 +178,7 @@ class RehearsalManager(Manager):
         if (window := book.window) is None:
             return None
         opens = None
-        with suppress(RequestRefused):  # it was allowed on a gateway that knows more zones
+        with suppress(RequestRefused):  # the window's time zone may be known only to the peer
             opens = window.next_opening(datetime.now(UTC), book.used).isoformat()
         return {
             "day": window.day,
@@ -215,7 +217,7 @@ class RehearsalManager(Manager):
         return self._comparer is not None and self._comparer.shared
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
-        """Name a rehearsal as the reason for the role. The heartbeat loop knows only that it was requested."""
+        """Report a rehearsal as the reason for the current role. The heartbeat only sees a requested failover."""
         node = snapshot["node"]
         if node["why"] != reasons.REQUESTED:
             return
@@ -224,7 +226,7 @@ class RehearsalManager(Manager):
             snapshot["node"] = {**node, "why": Sentence("a rehearsal tested the failover")}
 
     def alarms(self) -> Iterator[Alarm]:
-        if (failed := self._logbook.book.unresolved_failure()) is not None:
+        if (failed := self._logbook.book.find_unresolved_failure()) is not None:
             next_step = Sentence("Then rehearse again, or dismiss this alarm on the rehearsal page.")
             yield Alarm("rehearsal", "warning", _describe_failure(failed), joined([failed.remedy, next_step]))
 
@@ -262,18 +264,19 @@ class RehearsalManager(Manager):
             if plan is None or self._cluster.role() != "active":
                 raise RequestRefused(Sentence("The role has just moved."), Sentence("Try again."))
             book = self._logbook.book
-            if opening and (opening in book.used or book.window is None):  # the exchange has brought a change
+            # The exchange with the peer may have closed the window.
+            if opening and (opening in book.used or book.window is None):
                 raise RequestRefused(Sentence("This window is not open any more."))
             if opening and plan["preferred"]:
-                fail_back = None  # nobody is there to decide against the preferred gateway
-            sheet = self._new_sheet(plan["fail_back"] if fail_back is None else fail_back, bool(opening))
+                fail_back = None  # an unattended rehearsal uses the default, which respects the preferred gateway
+            sheet = self._create_sheet(plan["fail_back"] if fail_back is None else fail_back, bool(opening))
             run = Run(sheet, self._local, self._rpc, self._comparer, self._publish)
             self._run = run
             try:
                 self._logbook.add(
                     Book(self._cluster_id(), sheets=(sheet,), used=(opening,) if opening else ()), durable=True
                 )
-                self._exchange()  # after the failover, the other gateway shows the sheet and knows the window as used
+                self._exchange()  # The peer needs the sheet and the used window before it becomes active.
             except ClusterError as error:
                 self._run = None
                 if self._logbook.book.running():
@@ -282,10 +285,10 @@ class RehearsalManager(Manager):
         text = Sentence("Rehearsal %(number)s began.", number=sheet.number)
         evidence = [Sentence("The weekly window is open")] if opening else []
         self._store.record("rehearsal_begun", "info", text, evidence)
-        threading.Thread(target=self._conduct, args=(run,), name="rehearsal", daemon=True).start()
+        threading.Thread(target=self._run_rehearsal, args=(run,), name="rehearsal", daemon=True).start()
         return sheet
 
-    def _new_sheet(self, fail_back: bool, weekly: bool) -> Sheet:
+    def _create_sheet(self, fail_back: bool, weekly: bool) -> Sheet:
         book = self._logbook.book
         peer = self._cluster.peer()
         by = book.window.by if weekly and book.window else user.current()
@@ -302,7 +305,7 @@ class RehearsalManager(Manager):
             self._is_data_shared(),
         )
 
-    def _conduct(self, run: Run) -> None:
+    def _run_rehearsal(self, run: Run) -> None:
         try:
             with user.acting(run.sheet.by):
                 self._record_result(run.conduct())
@@ -319,14 +322,14 @@ class RehearsalManager(Manager):
             "rehearsal_stopped", "info", Sentence("Rehearsal %(number)s was stopped.", number=run.sheet.number)
         )
 
-    def _next_revision(self, sheet: Sheet) -> Sheet:
-        # The conductor counts in twos, so its next revision is above the one with which the other gateway gives up.
+    def _increment_revision(self, sheet: Sheet) -> Sheet:
+        # The gateway that runs the rehearsal adds 2 and its peer adds 1, so the runner's update wins a conflict.
         return replace(sheet, revision=sheet.revision + (2 if sheet.conductor == self._cluster.node_id else 1))
 
     def _publish(self, sheet: Sheet) -> Sheet:
-        sheet = self._next_revision(sheet)
+        sheet = self._increment_revision(sheet)
         self._logbook.add(Book(self._cluster_id(), sheets=(sheet,)))
-        self._wake(JOB)  # no step waits for the other gateway's copy
+        self._wake(JOB)  # the job copies the sheet to the peer, so that the rehearsal does not wait
         return sheet
 
     def _record_result(self, sheet: Sheet) -> None:
@@ -338,7 +341,9 @@ class RehearsalManager(Manager):
             self._store.record(
                 "rehearsal_passed", "info", Sentence("Rehearsal %(number)s passed.", number=sheet.number), evidence
             )
-        self._logbook.add(Book(self._cluster_id(), sheets=(self._next_revision(replace(sheet, ended_at=wall_time())),)))
+        self._logbook.add(
+            Book(self._cluster_id(), sheets=(self._increment_revision(replace(sheet, ended_at=wall_time())),))
+        )
         self._try_exchange()
 
     def _record_failure(self, sheet: Sheet, cause: str, remedy: str) -> None:
@@ -358,13 +363,14 @@ class RehearsalManager(Manager):
         return {JOB: (lambda: WATCH_INTERVAL_S if self._logbook.book.running() else DORMANT_S, self.maintain)}
 
     def maintain(self) -> str:
-        """Bring the other gateway up to date, end a rehearsal that nobody conducts, and use an open window."""
+        """Synchronise the logbook, fail an abandoned rehearsal, and start the weekly rehearsal if it is due."""
         book = self._logbook.book
         peer = self._peer_id()
         if peer and (book.running() or self._synced != (peer, book)):
             self._try_exchange()
         with self._begin_lock:
-            conducted = self._run is not None  # read first: a run clears it after its last revision
+            # Read ``_run`` before the logbook: a run clears ``_run`` after storing its last revision.
+            conducted = self._run is not None
             running = self._logbook.book.running()
             if running is not None and running.conductor == self._cluster.node_id:
                 if not conducted:
@@ -372,7 +378,7 @@ class RehearsalManager(Manager):
             elif running is not None and (
                 running.conductor != peer or boot_time_s() - self._last_contact_at > CONDUCTOR_TIMEOUT_S
             ):
-                self._record_failure(running, *_describe_silence(running.first))
+                self._record_failure(running, *_describe_unreachable_gateway(running.first))
         return "a rehearsal is under way" if running else self._begin_if_window_is_open(datetime.now(UTC))
 
     def _begin_if_window_is_open(self, now: datetime) -> str:
@@ -393,7 +399,9 @@ class RehearsalManager(Manager):
             book = self._logbook.book
             if now >= opens + LENGTH - LAST_CHANCE and book.window and opens.isoformat() not in book.used:
                 self._logbook.add(Book(self._cluster_id(), used=(opens.isoformat(),)))
-                self._record_failure(self._new_sheet(book.window.fail_back, weekly=True), error.message, error.remedy)
+                self._record_failure(
+                    self._create_sheet(book.window.fail_back, weekly=True), error.message, error.remedy
+                )
             return error.message
         return "a rehearsal has begun"
 
@@ -420,7 +428,7 @@ class RehearsalManager(Manager):
             book = self._logbook.book
             reply = self._rpc.send(peer_api.ExchangeLogbooks(**self._build_message(book)))
             self._merge(reply["book"], reply["has"], reply["wall_s"])
-            if self._logbook.book == book and self._peer_revisions == _revisions_of(book):
+            if self._logbook.book == book and self._peer_revisions == _list_sheet_revisions(book):
                 self._synced = self._peer_id(), book
                 return
 
@@ -429,7 +437,7 @@ class RehearsalManager(Manager):
         was_running = self._logbook.book.running() is not None
         self._merge(request.book, request.has, request.wall_s)
         if not was_running and self._logbook.book.running():
-            self._wake(JOB)  # it watches the conductor from now on
+            self._wake(JOB)  # the job now monitors the gateway that runs the rehearsal
         return self._build_message(self._logbook.book)
 
     def _build_message(self, book: Book) -> peer_api.LogbookMessage:
@@ -437,7 +445,7 @@ class RehearsalManager(Manager):
         lacking = tuple(sheet for sheet in book.sheets if peer_revisions.get(sheet.id, -1) < sheet.revision)
         return {
             "book": replace(book, sheets=lacking[:SHEETS_PER_MESSAGE]).with_sentence_keys(),
-            "has": _revisions_of(book),
+            "has": _list_sheet_revisions(book),
             "wall_s": time.time(),
         }
 
@@ -450,7 +458,7 @@ class RehearsalManager(Manager):
         self._last_contact_at = boot_time_s()
 
 
-def _revisions_of(book: Book) -> dict[str, int]:
+def _list_sheet_revisions(book: Book) -> dict[str, int]:
     return {sheet.id: sheet.revision for sheet in book.sheets}
 
 
@@ -458,7 +466,7 @@ def _describe_failure(sheet: Sheet) -> Sentence:
     return Sentence("Rehearsal %(number)s failed. %(cause)s", number=sheet.number, cause=sheet.cause)
 
 
-def _describe_silence(name: str) -> tuple[str, str]:
+def _describe_unreachable_gateway(name: str) -> tuple[str, str]:
     return (
         Sentence("%(name)s stopped answering during the rehearsal.", name=name),
         Sentence("Check whether %(name)s is on, and whether its agent and its web app run.", name=name),

@@ -14,7 +14,7 @@ from typing import Annotated
 from ..core.values import Count, Text, between, max_length
 from .sheet import Method, Outage
 
-#: Spans of one record. Beyond that, the two with the shortest gap become one.
+#: Maximum number of spans in a record. Beyond it, the two spans with the shortest gap are merged.
 MAX_SPANS = 32
 #: An address that has not answered for this long counts as silent, s.
 SILENCE_TIMEOUT_S = 0.25
@@ -34,10 +34,10 @@ class AnsweredSpan:
 
 @dataclass(frozen=True)
 class ProbeRecord:
-    """What one gateway saw of one address.
+    """The results of one gateway's probes of one address.
 
     :param method: None if this gateway cannot probe it.
-    :param until: the time of its last turn.
+    :param until: when its last probe was due.
     """
 
     address: Text
@@ -57,14 +57,14 @@ class ProbeRecord:
 
 
 class ProbeRecorder:
-    """Builds a record from turns and answers."""
+    """Builds a :class:`ProbeRecord` from the times of probes and of their answers."""
 
     def __init__(self, record: ProbeRecord) -> None:
         self.record = record  # replaced as a whole, so other threads may read it
         self._turns: deque[float] = deque(maxlen=2)
 
-    def note_turn(self, now: float, asked: bool) -> None:
-        """Note that a request was due, and whether it was sent."""
+    def record_probe(self, now: float, asked: bool) -> None:
+        """Record that a probe was due, and whether it was sent."""
         record = self.record
         spans = self.record.spans
         if spans and spans[-1].end >= record.until:
@@ -74,7 +74,7 @@ class ProbeRecorder:
             record, spans=spans, until=now, asked=record.asked + asked, unanswered=record.unanswered + asked
         )
 
-    def note_answer(self, now: float) -> None:
+    def record_answer(self, now: float) -> None:
         spans = list(self.record.spans)
         if spans and self.record.unanswered <= 1:
             spans[-1] = replace(spans[-1], end=now, late_s=0.0)
@@ -109,7 +109,7 @@ class Offset:
 
 
 def compute_outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: float) -> Outage:
-    """Return the longest gap from the last answer before a failover on.
+    """Return the longest time without an answer, starting at the last answer before the failover.
 
     :param ahead_s: how far the clock of ``after`` is ahead of that of ``before``, give or take ``error_s``.
     """

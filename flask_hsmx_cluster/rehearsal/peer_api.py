@@ -18,7 +18,11 @@ SheetRevisions = Annotated[dict[SheetId, Count], max_length(MAX_SHEETS)]
 
 
 class LogbookMessage(TypedDict):
-    """``book`` holds only sheets that the receiver lacks. ``has`` names all of the sender, ``wall_s`` is its clock."""
+    """A logbook update for the peer.
+
+    ``book`` holds only the sheets that the receiver lacks. ``has`` lists all of the sender's sheets, and ``wall_s`` is
+    the sender's clock.
+    """
 
     book: SentBook
     has: SheetRevisions
@@ -55,7 +59,7 @@ class StopForPeer(PeerRequest[None], name="rehearsal_stop"):
 
 @dataclass(frozen=True)
 class GatewayState:
-    """``obstacle`` and ``remedy`` are those of the first check that forbids a rehearsal."""
+    """A gateway's state for a rehearsal. ``obstacle`` and ``remedy`` come from its first failed check."""
 
     role: Text
     obstacle: LongText = ""
@@ -68,7 +72,7 @@ class GetGatewayState(PeerRequest[GatewayState], name="rehearsal_look"):
 
 
 class SetProbe(PeerRequest[None], name="rehearsal_probe"):
-    """Begin to probe the shared addresses; token 0 ends it. Those in ``unpinged`` do not answer pings."""
+    """Start probing the shared addresses, or stop with token 0. ``unpinged`` lists those that ignore pings."""
 
     token: Annotated[int, between(0, 2**32 - 1)]
     unpinged: Annotated[tuple[Text, ...], max_length(MAX_ADDRESSES)]
@@ -76,7 +80,7 @@ class SetProbe(PeerRequest[None], name="rehearsal_probe"):
 
 @dataclass(frozen=True)
 class ProbeReport:
-    """A gateway's records, with its boot time. ``delay_s`` is that of the clock frames it has received."""
+    """A gateway's probe records and boot time. ``delay_s`` is the least delay of the clock frames it received."""
 
     now: Seconds
     records: Annotated[tuple[ProbeRecord, ...], max_length(MAX_ADDRESSES)]

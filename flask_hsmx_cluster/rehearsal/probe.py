@@ -28,7 +28,7 @@ from .outage import ProbeRecord, ProbeRecorder
 from .sheet import MAX_ADDRESSES
 
 PING_INTERVAL_S = 0.002
-#: For all addresses together, s. A switch with ARP inspection shuts a port that sends much more.
+#: Probe intervals for all addresses together, s. A switch with ARP inspection disables a port that sends much faster.
 NEIGHBOUR_INTERVAL_S = 0.1
 CLOCK_INTERVAL_S = 0.02
 #: A prober ends automatically after this time, s: the gateway that started it may have died.
@@ -40,7 +40,7 @@ _ETH_IPV6 = 0x86DD
 #: IEEE 802 local experimental EtherType 2. The frame holds a token and the sender's boot time.
 _ETH_CLOCK = 0x88B6
 _CLOCK = struct.Struct("!Id")
-#: Offsets from the network header: ARP's sender, the tokens of echoes, the end of an advertised IPv6 address.
+#: Byte offsets from the network header: the ARP sender, the echo tokens, and the end of an advertised IPv6 address.
 _ARP_SENDER_AT = 14
 _ECHO_AT = 24
 _ECHO_6_AT = 44
@@ -108,8 +108,8 @@ class _AddressProbe:
         self.is_probing = not active
         self.due = 0.0
 
-    def take_turn(self, now: float) -> None:
-        self.recorder.note_turn(now, self.is_probing)
+    def schedule_next_probe(self, now: float) -> None:
+        self.recorder.record_probe(now, self.is_probing)
         self.due = now + (self._interval_s if self.is_probing else PING_INTERVAL_S)
 
     def on_claim(self, now: float, own: bool) -> None:
@@ -121,15 +121,15 @@ class _AddressProbe:
             self.is_probing = True
             self.due = now
         if self.is_probing and not self._pings:
-            self.recorder.note_answer(now)
+            self.recorder.record_answer(now)
 
     def on_echo(self, now: float) -> None:
         if self._pings:
-            self.recorder.note_answer(now)
+            self.recorder.record_answer(now)
 
 
 class Prober:
-    """Probes from its creation until :meth:`stop`.
+    """Probes the shared addresses in the background until :meth:`stop` is called.
 
     :param token: marks the clock frames; the same on both gateways.
     :param active: this gateway holds the addresses now.
@@ -164,7 +164,7 @@ class Prober:
 
     def _open_socket(self) -> socket.socket:
         addresses = [address for _port, address in self._probes]
-        # In ascending order: a load beyond the end of a packet drops it.
+        # Sort by offset, because the packet filter drops a packet as soon as it reads beyond its end.
         patterns = sorted(
             [
                 (0, self._token),
@@ -200,7 +200,7 @@ class Prober:
                 self._receive()
                 for probe in self._probes.values():
                     if (now := boot_time_s()) >= probe.due:
-                        probe.take_turn(now)
+                        probe.schedule_next_probe(now)
                         if probe.is_probing:
                             self._send(probe.request.port, probe.request.target_mac, probe.ethertype, probe.packet)
                 if boot_time_s() >= clock_due:
@@ -211,7 +211,7 @@ class Prober:
                 readable.poll(max(0.0, due - boot_time_s()) * 1000)
 
     def _send(self, port: str, mac: bytes, ethertype: int, packet: bytes) -> None:
-        with suppress(OSError):  # an interface that is down gives no answer
+        with suppress(OSError):  # a send on a down interface counts as an unanswered probe
             self._socket.sendto(packet, (port, ethertype, 0, 0, mac))
 
     def _receive(self) -> None:

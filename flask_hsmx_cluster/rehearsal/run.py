@@ -29,11 +29,11 @@ from .sheet import (
 )
 
 log = logging.getLogger(__name__)
-#: The addresses are probed this long before a failover, s. The browser gets its page meanwhile.
+#: How long the addresses are probed before a failover, s. The delay also lets the browser load its page.
 PROBE_LEAD_S = 1.0
 #: An address has to answer without a gap for this long after a failover, s.
 MIN_STEADY_S = 1.0
-#: How long an address may stay silent, services may take to start, and the cluster to get ready again, s.
+#: Timeouts for an address to answer, for services to start, and for the cluster to be ready again, s.
 ANSWER_TIMEOUT_S = 5.0
 SERVICES_TIMEOUT_S = 30.0
 READY_TIMEOUT_S = 60.0
@@ -42,12 +42,12 @@ COMPARE_TIMEOUT_S = 1800.0
 #: How long the failback is tried after a failure, s. It is refused until the cluster is ready again.
 FAILBACK_TIMEOUT_S = READY_TIMEOUT_S
 POLL_INTERVAL_S = 0.25
-#: More gaps than this before a failover show a firewall that limits pings.
+#: More gaps than this before a failover indicate a firewall that rate-limits pings.
 MAX_GAPS = 3
 
 
 class Gateway(Protocol):
-    """This gateway or the other one."""
+    """The interface through which a rehearsal sends requests to either gateway."""
 
     def send(self, request: PeerRequest[Reply]) -> Reply: ...
 
@@ -68,7 +68,7 @@ class _Stopped(Exception):
 
 
 class Run:
-    """One rehearsal.
+    """Runs the steps of one failover rehearsal.
 
     :param comparer: None if the database is never shared.
     :param publish: stores each new state of the sheet on both gateways.
@@ -113,16 +113,16 @@ class Run:
         peer = self._peer
         first = self.sheet.first
         second = self.sheet.second
-        self._enter("failover")
+        self._enter_step("failover")
         self._fail_over(local, peer, second)
-        self._enter("services")
+        self._enter_step("services")
         self._check_services(peer, second)
         if self.sheet.shared and self._comparer is not None:
-            self._enter("data")
+            self._enter_step("data")
             self._wait_until_ready()
             self._compare_data(self._comparer)
         if self.sheet.fail_back:
-            self._enter("failback")
+            self._enter_step("failback")
             self._wait_until_ready()
             self._fail_over(peer, local, first)
             self._check_services(local, first)
@@ -130,10 +130,12 @@ class Run:
             self._require_active(peer, second)
 
     def _end_early(self, fail_back: bool, result: Result, cause: str = "", remedy: str = "") -> None:
-        """Give the role back to the gateway that served the guests before."""
-        self._update(replace(self.sheet, failed_step=self.sheet.step, cause=cause[:MAX_TEXT], remedy=remedy[:MAX_TEXT]))
+        """End a failed or stopped rehearsal, and give the role back to the previously active gateway."""
+        self._publish_sheet(
+            replace(self.sheet, failed_step=self.sheet.step, cause=cause[:MAX_TEXT], remedy=remedy[:MAX_TEXT])
+        )
         if fail_back and self._failover_requested:
-            self._enter("failback")
+            self._enter_step("failback")
             self._interrupt = threading.Event()  # a failback cannot be stopped
             self._wait_for(self._try_failback, FAILBACK_TIMEOUT_S)
         self.sheet = replace(self.sheet, result=result)
@@ -152,10 +154,10 @@ class Run:
                     return name
         return ""
 
-    def _enter(self, step: Step) -> None:
-        self._update(replace(self.sheet, step=step))
+    def _enter_step(self, step: Step) -> None:
+        self._publish_sheet(replace(self.sheet, step=step))
 
-    def _update(self, sheet: Sheet) -> None:
+    def _publish_sheet(self, sheet: Sheet) -> None:
         self.sheet = self._publish(sheet)
 
     def _pause(self, seconds: float) -> None:
@@ -210,7 +212,7 @@ class Run:
         outages = tuple(
             compute_outage(early, late, ahead_s, self._offset.error) for early, late in zip(before, after, strict=False)
         )
-        self._update(replace(self.sheet, moves=(*self.sheet.moves[:-1], replace(move, outages=outages))))
+        self._publish_sheet(replace(self.sheet, moves=(*self.sheet.moves[:-1], replace(move, outages=outages))))
         self._require_active(new_active, to)
         if silent := next((outage for outage in outages if not outage.ended), None):
             raise RequestRefused(
@@ -223,7 +225,7 @@ class Run:
             )
 
     def _read_records(self, gateway: Gateway) -> tuple[ProbeRecord, ...]:
-        """Return a gateway's records, and narrow the offset of the clocks."""
+        """Fetch a gateway's probe records, and refine the estimate of the clock offset."""
         sent = boot_time_s()
         report = gateway.send(GetProbeReport())
         offset = self._offset
@@ -246,7 +248,7 @@ class Run:
         return state
 
     def _wait_until_ready(self) -> None:
-        """Wait until the former active gateway follows."""
+        """Wait until the former active gateway is ready as the passive gateway."""
         if not self._wait_for(
             lambda: not self._require_active(self._peer, self.sheet.second).obstacle, READY_TIMEOUT_S
         ):
@@ -264,12 +266,12 @@ class Run:
 
         def has_verdict() -> bool:
             results[:] = self._require_active(gateway, name).services
-            return not results or results[0].state != "pending"  # faults come first
+            return not results or results[0].state != "pending"  # failed services are sorted first
 
         try:
             self._wait_for(has_verdict, SERVICES_TIMEOUT_S)
         finally:
-            self._update(replace(self.sheet, services=(*earlier, *results)))
+            self._publish_sheet(replace(self.sheet, services=(*earlier, *results)))
         if results and results[0].state != "good":
             cause = Sentence("%(service)s did not work on %(name)s.", service=results[0].name, name=name)
             raise RequestRefused(
@@ -303,7 +305,7 @@ class Run:
             for table in tables
             if table["differing"] or table["incomplete"] or not (table["equal"] or table["unsettled"])
         ]
-        self._update(
+        self._publish_sheet(
             replace(
                 self.sheet,
                 data=Comparison(

@@ -58,7 +58,7 @@ class Outage:
 
 @dataclass(frozen=True)
 class Failover:
-    """A failover to the gateway named ``to``. ``took_ms`` is the agents' own figure."""
+    """A failover to the gateway named ``to``. ``took_ms`` is its duration as the agents measured it."""
 
     to: Text
     took_ms: Milliseconds
@@ -67,7 +67,7 @@ class Failover:
 
 @dataclass(frozen=True)
 class ServiceResult:
-    """Something that follows the role, on a gateway that has just become active."""
+    """The state of a service, check, hook or PPPoE connection on the newly active gateway."""
 
     gateway: Text
     kind: ServiceKind
@@ -80,7 +80,7 @@ class ServiceResult:
 class Comparison:
     """The comparison of the shared data.
 
-    :param unsettled: rows that were written whenever they were read.
+    :param unsettled: rows that could not be compared, because they kept changing.
     """
 
     equal: bool
@@ -92,12 +92,12 @@ class Comparison:
 
 @dataclass(frozen=True)
 class Sheet:
-    """One rehearsal. The gateway that is active at its beginning conducts it.
+    """The result sheet of one rehearsal. The gateway that is active at the start runs the rehearsal.
 
     :param number: counts the rehearsals, so that their order does not depend on a clock.
     :param conductor: that gateway's node id; ``first`` is its name, and ``second`` the other gateway's.
     :param by: who began it, or who allowed the weekly window; empty if the host names no user.
-    :param revision: the higher one of two copies is the newer one.
+    :param revision: rises with each update, so that the newer of two copies is known.
     :param step: the step that is under way, or the last one.
     :param failed_step: the step at which it failed or was stopped.
     :param data: None if the data was not compared; ``shared`` says whether there is any.
@@ -127,7 +127,7 @@ class Sheet:
     ended_at: Time | None = None
 
     def longest_outage(self) -> Outage | None:
-        """Return the longest measured outage. A coarse one by ARP counts only with the part that is certain."""
+        """Return the longest measured outage. An imprecise ARP measurement counts only with its lower bound."""
         measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
         return max(
             measured,
@@ -136,7 +136,7 @@ class Sheet:
         )
 
     def as_dict(self) -> SheetJson:
-        """Return the sheet as pages and programs get it."""
+        """Return the sheet as JSON data for pages and the API."""
         data: SheetJson = write(self) | {"longest_outage": write(self.longest_outage())}
         return data
 

@@ -13,12 +13,12 @@ from .api import OutageJson, Plan, ServiceResultJson, SheetJson, SheetSummary, W
 from .sheet import STEPS
 from .window import DAYS
 
-#: On a sheet, ``info`` mostly marks a step under way, and ``plain`` one that was left out.
+#: The symbol of each style. ``info`` mostly marks a running step, and ``plain`` a skipped step.
 _SIGNS = SIGNS | {"info": "…", "plain": "–"}
 
 
 class Line(NamedTuple):
-    """A statement. ``kind`` is ``ok``, ``bad``, ``warn``, ``info`` or ``plain``."""
+    """A line of text with its style: ``kind`` is ``ok``, ``bad``, ``warn``, ``info`` or ``plain``."""
 
     kind: str
     text: str
@@ -83,7 +83,7 @@ def describe_longest_outage(sheet: SheetSummary) -> Line:
 def describe_services(sheet: SheetJson) -> Line:
     rows = sheet["services"]
     if not rows:
-        if _state_of_step(sheet, "services") != "done":
+        if _get_step_state(sheet, "services") != "done":
             return _describe_missing(sheet, _("Not checked"))
         return Line("plain", _("None"), _("No service or check follows the role."))
     good = sum(row["state"] == "good" for row in rows)
@@ -164,12 +164,12 @@ def describe_steps(sheet: SheetSummary) -> list[tuple[str, Line]]:
     elif not sheet["fail_back"]:
         del titles["failback"]
     return [
-        (state := _state_of_step(sheet, step), Line(marks[state][0], title, marks[state][1]))
+        (state := _get_step_state(sheet, step), Line(marks[state][0], title, marks[state][1]))
         for step, title in titles.items()
     ]
 
 
-def _state_of_step(sheet: SheetSummary, step: str) -> str:
+def _get_step_state(sheet: SheetSummary, step: str) -> str:
     running = sheet["result"] == "running"
     failed = sheet["failed_step"]
     if step == failed:

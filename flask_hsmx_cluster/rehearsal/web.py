@@ -31,9 +31,9 @@ from .api import (
     WindowChange,
 )
 from .sheet import SHEET_ID
-from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone, zone_of
+from .window import DAYS, TIME_OF_DAY, load_zone, normalise_time, normalise_zone
 
-#: What the templates call. Hosts override templates, so these names stay.
+#: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
     result=text.describe_result,
     headline=text.describe_headline,
@@ -69,7 +69,7 @@ class WindowForm(forms.ClusterForm):
 
     def validate_zone(self, field: Field) -> None:
         try:
-            zone_of(field.data)
+            load_zone(field.data)
         except RequestRefused as error:
             raise ValidationError(_(error.remedy)) from None
 
@@ -100,16 +100,16 @@ def rehearsal() -> PageResponse:
 @needs("view")
 def rehearsal_sheet(sheet_id: str) -> PageResponse:
     """Show a sheet, or the progress of its rehearsal."""
-    return page("rehearsal_sheet", **_sheet_context(sheet_id))
+    return page("rehearsal_sheet", **_build_sheet_context(sheet_id))
 
 
 @needs("view")
 def rehearsal_live(sheet_id: str) -> PageResponse:
     """Return the part of the sheet that refreshes automatically."""
-    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_sheet_context(sheet_id))
+    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_build_sheet_context(sheet_id))
 
 
-def _sheet_context(sheet_id: str) -> dict[str, object]:
+def _build_sheet_context(sheet_id: str) -> dict[str, object]:
     if not re.fullmatch(SHEET_ID, sheet_id):
         abort(404)
     return {"sheet": send(GetSheet(id=sheet_id)), "say": _TEMPLATE_TEXT, "may": may_administer()}
@@ -138,14 +138,14 @@ def rehearsal_stop() -> PageResponse:
 def rehearsal_dismiss() -> PageResponse:
     """End the alarm of a failed rehearsal."""
     require_valid_form(forms.ActionForm())
-    return _confirm(send(DismissFailure()), _("The alarm is dismissed. The sheet is kept."))
+    return _confirm_and_redirect(send(DismissFailure()), _("The alarm is dismissed. The sheet is kept."))
 
 
 @needs("administer")
 def rehearsal_window() -> PageResponse:
     """Show the form of the weekly window."""
     window = send(GetRehearsals())["window"]
-    return _window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
+    return _render_window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
 
 @needs("administer")
@@ -153,12 +153,12 @@ def rehearsal_allow() -> PageResponse:
     """Allow a rehearsal each week."""
     form = WindowForm()
     if not form.validate_on_submit():
-        return _window_page(form), 422
+        return _render_window_page(form), 422
     window = AllowWindow(**{name: form[name].data for name in ("day", "time", "zone", "fail_back")})
-    return _confirm(send(window), _("The weekly rehearsal is allowed."))
+    return _confirm_and_redirect(send(window), _("The weekly rehearsal is allowed."))
 
 
-def _window_page(form: WindowForm) -> str:
+def _render_window_page(form: WindowForm) -> str:
     form.day.choices = [(day, text.format_weekday(day)) for day in DAYS]
     return page("rehearsal_window", form=form, zones=sorted(available_timezones()))
 
@@ -167,10 +167,10 @@ def _window_page(form: WindowForm) -> str:
 def rehearsal_disallow() -> PageResponse:
     """Withdraw the weekly window."""
     require_valid_form(forms.ActionForm())
-    return _confirm(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
+    return _confirm_and_redirect(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
 
 
-def _confirm(reply: WindowChange | Dismissal, message: str) -> PageResponse:
+def _confirm_and_redirect(reply: WindowChange | Dismissal, message: str) -> PageResponse:
     show_message(message)
     if not reply["delivered"]:
         show_message(text.describe_undelivered(), "warn")

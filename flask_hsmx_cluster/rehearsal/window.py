@@ -17,7 +17,7 @@ DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sun
 TIME_OF_DAY = "([01][0-9]|2[0-3]):[0-5][0-9]"
 MAX_ZONE = 64
 LENGTH = timedelta(hours=1)
-#: A window waits for a cluster that is not ready until only this much of it is left. Then the rehearsal fails.
+#: The weekly rehearsal waits for the cluster to be ready until only this much of the window is left. Then it fails.
 LAST_CHANCE = timedelta(minutes=5)
 _TYPED_TIME = re.compile(r"([0-9]{1,2})(?::([0-9]{1,2})(?::00)?|[.hu]?([0-9]{2}))?(?:h|u|uhr|uur|([ap])\.?m\.?)?")
 
@@ -42,7 +42,7 @@ def normalise_zone(text: str) -> str:
     return next((name for name in available_timezones() if name.lower() == typed), text)
 
 
-def zone_of(name: str) -> ZoneInfo:
+def load_zone(name: str) -> ZoneInfo:
     """Return a time zone by its IANA name.
 
     :raises RequestRefused: this gateway does not know it.
@@ -58,7 +58,7 @@ def zone_of(name: str) -> ZoneInfo:
 
 @dataclass(frozen=True)
 class Window:
-    """One hour each week.
+    """The hour of each week in which a rehearsal may start automatically.
 
     :param by: who allowed it; empty if the host names no user.
     """
@@ -78,7 +78,7 @@ class Window:
         :param used: the openings that have had their rehearsal, ISO 8601.
         :raises RequestRefused: this gateway does not know the zone.
         """
-        zone = zone_of(self.zone)
+        zone = load_zone(self.zone)
         today = now.astimezone(zone).date()
         day = today - timedelta(days=7 + (today.weekday() - DAYS.index(self.day)) % 7)
         while True:

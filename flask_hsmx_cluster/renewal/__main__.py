@@ -34,7 +34,7 @@ class ProbeReply(TypedDict, total=False):
 
 
 def answer(request: ProbeRequest) -> ProbeReply:
-    """Return the certificate or the problem."""
+    """Read a server's certificate, and return it or the error as a reply."""
     try:
         return {"certificate": read_certificate(request["host"], request["port"]).as_dict()}
     except ClusterError as error:

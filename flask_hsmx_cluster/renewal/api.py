@@ -21,7 +21,7 @@ class CertificateStatus(CertificateJson):
 
 
 class BaselineStatus(TypedDict):
-    """What a gateway had when the renewal began."""
+    """A gateway's certificate and versions at the start of the renewal."""
 
     fingerprint: str
     not_after: int
@@ -30,7 +30,7 @@ class BaselineStatus(TypedDict):
 
 
 class GatewayStatus(TypedDict):
-    """One gateway. The optional keys are there if it is ``known``: it has reported, ``age_s`` ago."""
+    """One gateway's state. The optional keys are present only if ``known``: it has reported, ``age_s`` ago."""
 
     node: str
     name: str

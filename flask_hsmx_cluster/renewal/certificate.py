@@ -11,13 +11,14 @@ Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
 
 DAY_S = 86400
-#: A certificate that ends within so many days is an alarm.
+#: A certificate raises an alarm this many days before it expires.
 WARNING_DAYS = 30
 CRITICAL_DAYS = 7
-#: A short-lived one is an alarm only in this last share of its life. ACME clients renew with a third left.
+#: A short-lived certificate raises an alarm only in this last fraction of its lifetime. ACME clients renew with a third
+#: left.
 WARNING_SHARE = 1 / 4
 CRITICAL_SHARE = 1 / 10
-#: Names of a certificate that are kept, and characters of each.
+#: Limits on the number of a certificate's names, and on the length of each name.
 MAX_NAMES = 20
 MAX_CHARACTERS = 253
 Names = Annotated[tuple[Annotated[str, printable(MAX_CHARACTERS)], ...], max_length(MAX_NAMES)]
@@ -34,7 +35,7 @@ class CertificateJson(TypedDict):
 
 @dataclass(frozen=True)
 class Certificate:
-    """A certificate as a server shows it.
+    """A TLS certificate as a server presents it.
 
     :param fingerprint: SHA-256, 64 hex digits.
     :param names: its subject alternative names, or else its common name.
@@ -62,7 +63,7 @@ class Certificate:
         return self.not_after - self.not_before
 
     def days_left(self, now: float) -> int:
-        """Return the whole days until it ends, negative once it has."""
+        """Return the whole days until the certificate expires; negative after expiry."""
         return int((self.not_after - now) // DAY_S)
 
     def severity(self, now: float) -> Severity | None:

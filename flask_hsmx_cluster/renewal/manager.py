@@ -52,17 +52,17 @@ JOB = "certificates"
 PROBE_TIMEOUT_S = 8.0
 #: Timeout of a connection to a local port, s.
 CONNECT_TIMEOUT_S = 1.0
-#: The job's period: while a renewal is under way, while a certificate or a report is missing, and otherwise, s.
+#: The job's intervals, s: during a renewal, while a certificate or a report is missing, and otherwise.
 UNDER_WAY_INTERVAL_S = 5.0
 RETRY_INTERVAL_S = 15.0
 INTERVAL_S = 3600.0
-#: A short-lived certificate is probed more often, so that its successor is seen before an alarm is due.
+#: Probes per certificate lifetime, so that a short-lived certificate's replacement is seen before an alarm is due.
 PROBES_PER_LIFETIME = 48
 #: While a renewal is under way, the own certificate is read this often, s.
 READ_INTERVAL_S = 15.0
 #: Timeout of an exchange in which the other gateway reads its certificate first, s.
 REFRESH_TIMEOUT_S = 10.0
-#: A missing certificate becomes an alarm after this time, s. A web server restarts faster.
+#: Delay before a missing certificate raises an alarm, s. It is longer than a restart of the web server.
 MISSING_ALARM_DELAY_S = 120.0
 
 
@@ -286,16 +286,16 @@ class RenewalManager(Manager):
         return {gateway.node_id for gateway in renewal.before} == {self._cluster.node_id, self._peer_id()}
 
     def _load_renewal(self) -> Renewal | None:
-        """Return the renewal begun last by these two gateways."""
+        """Return the latest renewal of the two current members."""
         renewal = self._renewals.load() if self._cluster.revision_state() is not None else None
         return renewal if renewal is not None and self._belongs_to_this_pair(renewal) else None
 
     def failback_obstacle(self) -> str:
-        """The steps of a renewal move the role themselves."""
+        """Suspend the automatic failback during a renewal, which has its own failover steps."""
         return Sentence("a renewal or an upgrade is under way") if self.under_way() else ""
 
     def under_way(self) -> Renewal | None:
-        """Return the renewal that is under way."""
+        """Return the renewal in progress, if any."""
         renewal = self._load_renewal()
         return renewal if renewal is not None and not renewal.ended_at else None
 

@@ -19,7 +19,7 @@ class ReportReply(TypedDict):
 
 
 class ExchangeReports(PeerRequest[ReportReply], name="renewal", timeout_s=3.0):
-    """With ``look``, the receiver reads its certificate before it replies. The texts stay translatable."""
+    """Exchange the gateways' reports. With ``look``, the receiver first reads its certificate again."""
 
     look: bool = False
     facts: GatewayReport

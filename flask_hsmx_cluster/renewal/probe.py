@@ -73,7 +73,7 @@ def parse(content: bytes) -> Certificate:
         return Certificate(
             hashlib.sha256(content).hexdigest(),
             _read_names(certificate),
-            _clean(certificate.issuer.rfc4514_string()),
+            _clean_name(certificate.issuer.rfc4514_string()),
             int(certificate.not_valid_before_utc.timestamp()),
             int(certificate.not_valid_after_utc.timestamp()),
         )
@@ -89,8 +89,8 @@ def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:
     except x509.ExtensionNotFound:
         texts = []
     texts = texts or [str(name.value) for name in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
-    return tuple(dict.fromkeys(map(_clean, texts[:MAX_NAMES])))
+    return tuple(dict.fromkeys(map(_clean_name, texts[:MAX_NAMES])))
 
 
-def _clean(text: str) -> str:
+def _clean_name(text: str) -> str:
     return printable_only(text, " ")[:MAX_CHARACTERS]

@@ -41,7 +41,7 @@ def build_status(
             "node": node_id,
             "name": names[node_id],
             "own": node_id == own_id,
-            "role": _role_of(node_id, active_id),
+            "role": _get_role(node_id, active_id),
             "renewed": progress is not None and node_id in progress.renewed,
             "before": _describe_baseline(baselines[node_id]) if node_id in baselines else None,
             "known": node_id in reports,
@@ -67,7 +67,7 @@ def build_status(
     }
 
 
-def _role_of(node_id: str, active_id: str | None) -> str:
+def _get_role(node_id: str, active_id: str | None) -> str:
     if active_id is None:
         return "unknown"
     return "active" if node_id == active_id else "passive"

@@ -21,7 +21,7 @@ StepKey = Literal["install", "reboot", "seen", "failover"]
 State = Literal["done", "now", "next"]
 #: Maximum length of a text in a gateway's report.
 MAX_TEXT = 128
-#: Maximum lead of the peer's renewal number. A larger one is bogus, and could exhaust the counter.
+#: How far the peer's renewal number may be ahead. A larger jump is invalid, and could exhaust the counter.
 MAX_NUMBER_LEAD = 1000
 
 
@@ -82,12 +82,12 @@ class Baseline:
 
 @dataclass(frozen=True)
 class Renewal:
-    """A renewal that was begun.
+    """A certificate renewal or an upgrade, in progress or ended.
 
-    :param number: each later one has a higher number.
+    :param number: rises with each renewal.
     :param began_at: wall time, ISO.
     :param by: name of the gateway on which it was begun.
-    :param before: both gateways; first the one that was passive then.
+    :param before: both gateways' baselines, starting with the gateway that was passive.
     :param ended_at: wall time, ISO; empty: it is under way.
     """
 
@@ -99,12 +99,12 @@ class Renewal:
     ended_at: Annotated[Text, REQUIRED] = ""
 
     def is_newer_than(self, other: Renewal | None) -> bool:
-        """Return whether this renewal supersedes another. Equal ones do not supersede each other."""
+        """Return whether this renewal supersedes another. Equal renewals do not supersede each other."""
         if self.number - (other.number if other else 0) > MAX_NUMBER_LEAD:
             return False
-        return other is None or self._rank() > other._rank()
+        return other is None or self._sort_key() > other._sort_key()
 
-    def _rank(self) -> tuple[int, bool, str, str, str]:
+    def _sort_key(self) -> tuple[int, bool, str, str, str]:
         return self.number, bool(self.ended_at), self.began_at, self.by, self.ended_at
 
     def ended(self, at: str) -> Renewal:
@@ -112,7 +112,7 @@ class Renewal:
 
     @classmethod
     def from_dict(cls, data: object) -> Renewal:
-        """Return it from its dict form.
+        """Parse a renewal from its JSON data.
 
         :raises ValueError: it is malformed.
         """
@@ -181,24 +181,24 @@ def compute_progress(
         first, second = second, first
     moved = len(renewed) == 2 or (first in renewed and active == first)
     steps = (
-        *_steps_on_gateway(renewal.kind, baselines[first], reports.get(first), True, now),
+        *_list_gateway_steps(renewal.kind, baselines[first], reports.get(first), True, now),
         Step("failover", first, "done" if moved else "now" if first in renewed else "next"),
-        *_steps_on_gateway(renewal.kind, baselines[second], reports.get(second), moved, now),
+        *_list_gateway_steps(renewal.kind, baselines[second], reports.get(second), moved, now),
     )
     return Progress(first, steps, renewed)
 
 
-def _steps_on_gateway(
+def _list_gateway_steps(
     kind: Kind, before: Baseline, report: GatewayReport | None, has_turn: bool, now: float
 ) -> Iterator[Step]:
     """Yield the steps on one gateway.
 
     An installation is detected only when it takes effect, after the reboot.
 
-    :param has_turn: whether it is this one's turn.
+    :param has_turn: whether it is this gateway's turn.
     """
     node = before.node_id
-    pending = _pending_state(has_turn)
+    pending = _choose_pending_state(has_turn)
     restarted = _has_restarted(kind, before, report)
     changed = _has_changed(kind, before, report)
     done = _is_renewed(kind, before, report, now)
@@ -208,11 +208,14 @@ def _steps_on_gateway(
     if kind != "extension":
         yield Step("reboot", node, "done" if reboot_done else pending)
     yield Step(
-        "seen", node, "done" if done else _pending_state(has_turn and reboot_done), "" if note == "same" else note
+        "seen",
+        node,
+        "done" if done else _choose_pending_state(has_turn and reboot_done),
+        "" if note == "same" else note,
     )
 
 
-def _pending_state(is_due: bool) -> State:
+def _choose_pending_state(is_due: bool) -> State:
     return "now" if is_due else "next"
 
 

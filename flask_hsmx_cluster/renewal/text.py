@@ -20,7 +20,7 @@ KINDS = get_args(RenewalKind)
 
 @dataclass(frozen=True)
 class StepText:
-    """A step of the guide.
+    """The displayed texts of one renewal step.
 
     :param state: ``done``, ``now`` or ``next``; ``state_text``: the same in words.
     :param text: the instruction; empty unless this is the current step.
@@ -91,7 +91,7 @@ def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
             "certificate": _("Done: both gateways serve their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
             "extension": _("Done: both gateways run the new extension."),
-        }[_kind_of(renewal)]
+        }[_require_kind(renewal)]
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
         return "info", _("Start with %(name)s, the passive gateway.", name=renewal["first"])
@@ -99,7 +99,7 @@ def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
     return "info", _("%(done)s is done, %(left)s is next. You can continue on another day.", done=done[0], left=left)
 
 
-def _kind_of(renewal: RenewalStatus) -> RenewalKind:
+def _require_kind(renewal: RenewalStatus) -> RenewalKind:
     assert renewal["kind"] is not None, "no renewal is under way"
     return renewal["kind"]
 
@@ -114,7 +114,7 @@ def describe_steps(renewal: RenewalStatus) -> list[StepText]:
 
 
 def _describe_step(renewal: RenewalStatus, step: StepStatus) -> StepText:
-    kind = _kind_of(renewal)
+    kind = _require_kind(renewal)
     name = step["name"]
     key = step["key"]
     state = step["state"]
@@ -269,7 +269,7 @@ def format_fingerprint(fingerprint: str) -> str:
 
 
 def describe_protocols(renewal: RenewalStatus) -> str:
-    """Return which protocol the two speak during an upgrade; empty if both have the same, or one is not known."""
+    """Describe the protocol used between different versions; empty if the versions are equal or unknown."""
     known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
     if renewal["kind"] == "certificate" or len(set(known)) < 2:
         return ""
@@ -281,7 +281,7 @@ def describe_protocols(renewal: RenewalStatus) -> str:
 
 
 def summarize(renewal: RenewalStatus) -> str:
-    """Return one line for pages that are about something else; empty if no renewal is under way."""
+    """Return a one-line summary of the renewal for other pages; empty if no renewal is in progress."""
     if renewal["kind"] is None:
         return ""
     now = next((step.title for step in describe_steps(renewal) if step.state == "now"), describe_progress(renewal)[1])

@@ -19,7 +19,7 @@ from ..core.web.status_parts import add_status_context
 from . import text
 from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
 
-#: What the templates call. Hosts override templates, so these names stay.
+#: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
     KINDS=text.KINDS,
     title=text.describe_kind,
@@ -46,26 +46,26 @@ def register(blueprint: Blueprint) -> None:
         blueprint.add_url_rule(f"/renewal{path}", view.__name__, view, methods=[method])
     title = Sentence("Certificates and upgrades")
     add_menu_entry(MenuEntry(MenuSection(60, title), 10, title, "renewal"))
-    add_status_context(_status_context)
+    add_status_context(_build_status_context)
 
 
-def _status_context(status: Status) -> dict[str, object]:
+def _build_status_context(status: Status) -> dict[str, object]:
     return {"renewal": text.summarize(STATUS.of(status))}
 
 
 @needs("view")
 def renewal() -> PageResponse:
-    """Show certificates, versions and the guide."""
-    return page("renewal", **_template_context())
+    """Show certificates, versions and the renewal's steps."""
+    return page("renewal", **_build_template_context())
 
 
 @needs("view")
 def renewal_live() -> PageResponse:
     """Return the part of the page that refreshes automatically."""
-    return render_template("hsmx_cluster/_renewal.html", **_template_context())
+    return render_template("hsmx_cluster/_renewal.html", **_build_template_context())
 
 
-def _template_context() -> dict[str, object]:
+def _build_template_context() -> dict[str, object]:
     status = send(GetStatus())
     return {"status": status, "told": STATUS.of(status), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
@@ -104,6 +104,6 @@ def renewal_failover_page() -> PageResponse:
 
 @needs("administer")
 def renewal_failover() -> PageResponse:
-    """Fail over, and go on with the guide."""
+    """Fail over, and return to the renewal page."""
     require_valid_form(forms.ActionForm())
     return handover.perform(lambda: describe_failover(send(FailOver())), ".renewal")

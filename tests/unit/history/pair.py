@@ -24,7 +24,10 @@ NOON = 1904299200.0
 
 
 class Pair:
-    """:ivar ahead_s: by how much each gateway's wall clock is ahead. :ivar dead: gateways without power."""
+    """Two simulated gateways with a controllable clock.
+
+    :ivar ahead_s: by how much each gateway's wall clock is ahead. :ivar dead: gateways without power.
+    """
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
         self.world = world
@@ -133,7 +136,7 @@ class Pair:
 
 
 def fill_month(pair: Pair, events: int, days: int = 30) -> None:
-    """Give each gateway a sample a minute, and so many events: a failover every third day, and alarms between."""
+    """Fill a month of history: one sample per minute, a failover every third day, and alarms in between."""
     draw = random.Random(1)
     start = pair.now - days * 86400
     minutes = days * 1440

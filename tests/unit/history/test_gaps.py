@@ -15,7 +15,7 @@ from .pair import Pair
 pytestmark = pytest.mark.slow
 
 
-def listed(pair: Pair, name: str) -> list[tuple[int | None, bool, bool]]:
+def list_gaps(pair: Pair, name: str) -> list[tuple[int | None, bool, bool]]:
     """Return length, ``all_off`` and ``confirmed`` of each gap."""
     return [
         (gap["until"] and round(seconds_between(gap["since"], gap["until"])), gap["all_off"], gap["confirmed"])
@@ -28,24 +28,24 @@ def set_role(pair: Pair, name: str, role: str, why: str, severity: str = "info")
     pair.record(name, role, severity, f"Became {role}: {why}")
 
 
-def test_a_power_failure_of_both_is_listed_and_is_confirmed_when_both_are_back(pair: Pair) -> None:
+def test_a_power_failure_of_both_gateways_is_a_gap_confirmed_after_both_restart(pair: Pair) -> None:
     pair.now += 3540
     pair.dead.add("B")
     pair.run(1)
-    assert listed(pair, "A") == [(3600, True, False)]
+    assert list_gaps(pair, "A") == [(3600, True, False)]
     pair.dead.clear()
     pair.run(2)
-    assert listed(pair, "A") == listed(pair, "B") == [(3600, True, True)]
+    assert list_gaps(pair, "A") == list_gaps(pair, "B") == [(3600, True, True)]
     assert pair.ask("A", "history", span="hour")["gaps"] == pair.ask("A", "history")["gaps"], "the span cuts none short"
 
 
-def test_a_gateway_that_stays_passive_is_listed_while_it_does(pair: Pair) -> None:
+def test_a_gap_is_listed_while_the_only_running_gateway_stays_passive(pair: Pair) -> None:
     set_role(pair, "A", "passive", "its kernel rejected the virtual IPs", "warning")
-    assert listed(pair, "A") == []
+    assert list_gaps(pair, "A") == []
     pair.run(2)
-    assert listed(pair, "A") == [(None, False, True)]
+    assert list_gaps(pair, "A") == [(None, False, True)]
     set_role(pair, "A", "active", "both gateways were passive")
-    assert listed(pair, "A") == [(120, False, True)]
+    assert list_gaps(pair, "A") == [(120, False, True)]
     link = pair.ask("A", "history")["gaps"][0]["incident"]
     assert "both gateways were passive" in pair.ask("A", "incident", id=link)["text"]
 
@@ -54,14 +54,14 @@ def test_a_gateway_that_stays_passive_is_listed_while_it_does(pair: Pair) -> Non
 def test_no_gap_is_listed_while_the_virtual_ip_answered(pair: Pair, resumes: bool) -> None:
     pair.dead.add("A")
     pair.run(1)
-    assert listed(pair, "B") == [(None, False, False)]
+    assert list_gaps(pair, "B") == [(None, False, False)]
     if resumes:
         pair.power_on_a()
         set_role(pair, "A", "active", reasons.RESUMED)
     else:
         pair.power_off_a()  # B measures 164 ms since the last answer
     pair.run(2)
-    assert listed(pair, "B") == []
+    assert list_gaps(pair, "B") == []
 
 
 @pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.thorough)])
@@ -76,4 +76,4 @@ def test_no_gap_is_listed_while_a_former_member_was_active(
     pair.run(1)
     history = world.b.agent.get(HistoryManager)
     monkeypatch.setattr(history, "gateways", lambda: [(world.b.store.node_id, "B")])
-    assert listed(pair, "B") == []
+    assert list_gaps(pair, "B") == []

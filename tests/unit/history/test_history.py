@@ -27,7 +27,7 @@ pytestmark = pytest.mark.slow
 THOROUGH = pytest.mark.thorough
 
 
-def states(pair: Pair, on: str) -> dict[str, list[str]]:
+def list_lane_states(pair: Pair, on: str) -> dict[str, list[str]]:
     return {lane["name"]: [period["state"] for period in lane["periods"]] for lane in pair.ask(on, "history")["lanes"]}
 
 
@@ -35,7 +35,7 @@ def describe_incident(incident: dict[str, Any]) -> list[str]:
     return [f"{event['node']} {event['kind']}" for event in incident["events"]]
 
 
-def file_of(pair: Pair, name: str) -> Archive:
+def get_archive(pair: Pair, name: str) -> Archive:
     return pair.world.gateways[name].agent.get(HistoryManager).archive
 
 
@@ -43,13 +43,13 @@ def test_both_gateways_report_the_same_incident_for_a_power_failure(pair: Pair) 
     pair.power_off_a()
     pair.run(10)
     alone = pair.ask("B", "history")
-    assert states(pair, "B") == {"A": ["unknown", "active", "off"], "B": ["unknown", "passive", "active"]}
+    assert list_lane_states(pair, "B") == {"A": ["unknown", "active", "off"], "B": ["unknown", "passive", "active"]}
     assert "A is unreachable" in alone["problem"]
     link = alone["last_failover"]["id"]
     pair.power_on_a()
     pair.run(2)
     assert pair.ask("A", "history") == pair.ask("B", "history")
-    assert states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
+    assert list_lane_states(pair, "A")["A"] == ["unknown", "active", "off", "passive"]
     here, incident_on_b = (pair.ask(name, "incident", id=link) for name in "AB")
     assert here | {"clock": "B"} == incident_on_b
     assert describe_incident(here) == [
@@ -80,7 +80,7 @@ def test_the_history_request_never_waits_for_the_peer(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("ahead_s", [-7200.0, pytest.param(45.0, marks=THOROUGH)])
-def test_events_are_in_order_whatever_the_clocks(pair: Pair, ahead_s: float) -> None:
+def test_events_are_ordered_correctly_despite_clock_offsets(pair: Pair, ahead_s: float) -> None:
     pair.ahead_s["B"] = ahead_s
     with user.acting("ann"):
         pair.record("A", "passive", "info", "Became passive: it was asked to")
@@ -102,28 +102,30 @@ def test_a_handover_keeps_its_order_despite_clock_error() -> None:
     assert [head.kind for head in timeline.sort_events(revision_state)] == ["passive", "active", "announced"]
 
 
-def test_the_lane_of_an_older_peer_comes_from_its_heartbeats(world: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_timeline_of_an_older_peer_is_built_from_its_heartbeats(
+    world: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pair = Pair(world, monkeypatch)
     del world.a.agent.rpc.handlers._declarations["history"]
     pair.run(2)
     assert "A runs an older version" in pair.ask("B", "history")["problem"]
     pair.power_off_a()
     pair.run(1)
-    assert states(pair, "B")["A"] == ["unknown", "active", "off"]
+    assert list_lane_states(pair, "B")["A"] == ["unknown", "active", "off"]
     assert "A is gone" in pair.ask("B", "incident")["text"]
 
 
-def test_an_event_of_the_released_version_gives_the_outage_until_the_decision(pair: Pair) -> None:
+def test_an_event_of_version_0_1_reports_the_outage_until_the_takeover_decision(pair: Pair) -> None:
     pair.record("A", "active", "info", "Became active in term 1: this gateway has just created the cluster")
     assert pair.ask("A", "history")["total"] == 0
     pair.record("B", "active", "info", "Became active in term 2: A is gone: silent on all paths for 131 ms")
     assert pair.ask("A", "incident")["outage"] == {"ms": 131, "until": "decision", "node": "B"}
 
 
-def test_a_time_in_which_both_were_off_is_shown_as_off(pair: Pair) -> None:
+def test_a_period_with_both_gateways_powered_off_is_shown_as_off(pair: Pair) -> None:
     pair.now += 3600
     pair.run(1)
-    assert states(pair, "A") == {
+    assert list_lane_states(pair, "A") == {
         "A": ["unknown", "active", "off", "active"],
         "B": ["unknown", "passive", "off", "passive"],
     }
@@ -133,14 +135,14 @@ def test_a_malformed_history_page_is_not_stored(pair: Pair) -> None:
     sound = {"received": NOON, "sent": NOON, "newest": {"event": 0, "sample": 0}, "events": [], "samples": []}
     event = {"id": 9, "at": "x", "kind": "k", "severity": "info", "text": "x" * 501, "evidence": [], "node": ""}
     sample = [1, 1e300, "active", "", None, 0, None, None, None, None]
-    before = file_of(pair, "A").path.read_bytes()
+    before = get_archive(pair, "A").path.read_bytes()
     for reply in ({}, sound | {"events": 1}, sound | {"events": [event]}, sound | {"samples": [sample]}):
         pair.world.b.agent.get(recorder.Recorder).get_history_page = lambda _request, reply=reply: reply
         assert "cannot be read" in pair.job("A", "copy history")
-    assert file_of(pair, "A").path.read_bytes() == before
+    assert get_archive(pair, "A").path.read_bytes() == before
 
 
-def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
+def test_incidents_are_paginated_and_timeline_marks_do_not_overlap(pair: Pair) -> None:
     for number in range(7):
         pair.record("A", "stall", "warning", f"Stall {number}")
         pair.now += 200
@@ -158,7 +160,7 @@ def test_incidents_are_paged_and_marks_keep_their_distance(pair: Pair) -> None:
         pair.ask("A", "incident", id="00000000-1")
 
 
-def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
+def test_the_reply_size_is_limited_during_an_event_flood(pair: Pair) -> None:
     events = [
         (
             NOON + number / 10,
@@ -174,7 +176,7 @@ def test_a_flood_of_events_fits_into_an_answer(pair: Pair) -> None:
         )
         for number in range(5000)
     ]
-    file_of(pair, "B").add(pair.world.a.store.node_id, events)
+    get_archive(pair, "B").add(pair.world.a.store.node_id, events)
     pair.dead.add("A")
     pair.now += 600
     assert len(json.dumps(pair.ask("B", "history", limit=100))) < 0.75 * MAX_LINE
@@ -196,28 +198,28 @@ def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("jump_s", [-86400 * 400, pytest.param(-100, marks=THOROUGH), 86400 * 400])
-def test_a_clock_that_jumps_deletes_nothing(pair: Pair, jump_s: float) -> None:
+def test_a_clock_jump_deletes_no_history(pair: Pair, jump_s: float) -> None:
     pair.ahead_s["A"] = jump_s
     pair.run(2)
-    assert states(pair, "A")["A"][-1] == "active"
+    assert list_lane_states(pair, "A")["A"][-1] == "active"
     pair.ahead_s["A"] = 0
     pair.run(2)
-    ids = [sample.id for sample in file_of(pair, "B").samples_after(pair.world.a.store.node_id, 0, 100)]
+    ids = [sample.id for sample in get_archive(pair, "B").samples_after(pair.world.a.store.node_id, 0, 100)]
     assert len(ids) >= 7
     assert all(first < second for first, second in pairwise(ids))
-    assert states(pair, "A")["A"][-1] == states(pair, "B")["A"][-1] == "active"
+    assert list_lane_states(pair, "A")["A"][-1] == list_lane_states(pair, "B")["A"][-1] == "active"
 
 
 @pytest.mark.parametrize("keep", [pytest.param(0, marks=THOROUGH), 5000])
-def test_a_damaged_file_is_filled_again(pair: Pair, keep: int) -> None:
+def test_a_corrupt_history_file_is_rebuilt(pair: Pair, keep: int) -> None:
     pair.record("B", "stall", "warning", "A stall")
     pair.run(1)
-    path = file_of(pair, "A").path
+    path = get_archive(pair, "A").path
     path.write_bytes(path.read_bytes()[:keep] + b"\xa5" * 30_000)
     pair.run(2)
     for name in "AB":
         assert [incident["text"] for incident in pair.ask(name, "history")["incidents"]] == ["A stall"]
-    assert file_of(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
+    assert get_archive(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
 
 
 def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: Pair) -> None:
@@ -236,7 +238,7 @@ def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: 
         pair.hear(name)
     pair.run(2)
     for name in "AB":
-        stalls = [head.node for head in file_of(pair, name).headers() if head.kind == "stall"]
+        stalls = [head.node for head in get_archive(pair, name).headers() if head.kind == "stall"]
         assert stalls == [world.a.store.node_id] * 2
 
 
@@ -255,16 +257,16 @@ def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, sa
     for _ in range(2):
         pair.run(2)
         for name in "AB":
-            kinds = [head.kind for head in file_of(pair, name).headers()]
+            kinds = [head.kind for head in get_archive(pair, name).headers()]
             assert kinds.count("stall") == (3 if same_cluster else 1)
             assert "joined" in kinds
-            assert {lane[-1] for lane in states(pair, name).values()} == {"active", "passive"}
+            assert {lane[-1] for lane in list_lane_states(pair, name).values()} == {"active", "passive"}
         world.restart("B")
         pair.hear("B")
     assert "Not copied yet" in [event["text"] for event in pair.ask("B", "events")["events"]]
 
 
-def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_samples_are_buffered_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     connect = sqlite3.connect
     with monkeypatch.context() as full:
         full.setattr(archive.sqlite3, "connect", lambda path: connect(f"file:{path}?mode=ro", uri=True))
@@ -272,12 +274,12 @@ def test_samples_wait_while_the_disk_is_full(pair: Pair, monkeypatch: pytest.Mon
             with pytest.raises(ClusterError, match="history file"):
                 pair.job("A", "sample")
             pair.now += 60
-        assert states(pair, "A")["A"] == ["unknown", "active"]
+        assert list_lane_states(pair, "A")["A"] == ["unknown", "active"]
     pair.run(1)
-    assert len(file_of(pair, "A").samples_after(pair.world.a.store.node_id, 0, 100)) == 7
+    assert len(get_archive(pair, "A").samples_after(pair.world.a.store.node_id, 0, 100)) == 7
 
 
-def test_the_file_is_bounded(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_history_file_size_is_limited(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(archive.MAX_ROWS, "sample", 5)
     monkeypatch.setitem(archive.MAX_ROWS, "event", 2)
     file = Archive(tmp_path / "history.sqlite")
@@ -312,7 +314,7 @@ def test_an_unplanned_failover_is_not_hidden_by_a_requested_one(pair: Pair) -> N
     assert pair.ask("B", "incident", id=unplanned["id"])["previous"] == requested["id"]
 
 
-def test_the_lanes_end_now(pair: Pair) -> None:
+def test_the_timeline_ends_at_the_current_time(pair: Pair) -> None:
     for span in "hour", "month", "month":
         pair.now += 7
         assert {lane["periods"][-1]["until"] for lane in pair.ask("A", "history", span=span)["lanes"]} == {

@@ -21,14 +21,14 @@ from flask_hsmx_cluster.history.config import SUPPORT_PARTS
 from .pair import Pair
 
 
-def collect_on(pair: Pair, on: str = "A") -> dict[str, Any]:
+def collect_support_file(pair: Pair, on: str = "A") -> dict[str, Any]:
     with pair.on(on) as gateway:
         extension = SimpleNamespace(send=gateway.agent.control.dispatch)
         with mock.patch.object(support_file, "state", lambda: extension):
             return support_file.collect()
 
 
-def missing_parts(content: dict[str, Any]) -> set[tuple[str, str]]:
+def list_missing_parts(content: dict[str, Any]) -> set[tuple[str, str]]:
     return {(gap["gateway"], gap["part"]) for gap in content["missing"]}
 
 
@@ -36,13 +36,13 @@ def test_the_support_file_has_every_part_of_both_gateways(pair: Pair) -> None:
     for number in range(90):  # more than one page
         pair.record("B", "stall", "warning", f"Stall {number}", *["x" * 500] * 12)
     pair.run(1)
-    content = collect_on(pair)
+    content = collect_support_file(pair)
     assert [gateway["status"]["node"]["name"] for gateway in content["gateways"]] == ["gateway-1", "gateway-2"]
     assert all(gateway[part] for gateway in content["gateways"] for part in SUPPORT_PARTS)
     assert len(content["gateways"][1]["events"]) == len(pair.world.b.store.events())
     assert content["gateways"][1]["journal"]["agent"]
     assert content["graphs"]["day"]["series"]["rtt_ms"]
-    assert missing_parts(content) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
+    assert list_missing_parts(content) == {("gateway-1", "systemd journal"), ("B", "systemd journal")}
 
 
 @pytest.mark.parametrize("dead", [True, False])
@@ -51,8 +51,8 @@ def test_the_support_file_lists_the_missing_parts_of_a_dead_or_older_peer(pair: 
         pair.dead.add("B")
     else:
         del pair.world.b.agent.rpc.handlers._declarations["support"]
-    content = collect_on(pair)
-    assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= missing_parts(content)
+    content = collect_support_file(pair)
+    assert {("B", "status"), ("B", "journal"), ("B", "latest events")} <= list_missing_parts(content)
     assert content["gateways"][1]["events"]
     assert content["gateways"][0]["status"]
 
@@ -98,7 +98,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
     monkeypatch.setattr(support.logs, "to_journal", lambda: True)
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
-    content = collect_on(pair)
+    content = collect_support_file(pair)
     serialized = json.dumps(with_keys(content))
     for secret in (
         "Zx81",
@@ -128,20 +128,21 @@ def test_the_support_file_contains_no_secret_of_a_former_revision(pair: Pair) ->
             {**current["settings"], "notify": [target.as_dict() for target in targets]}, current["revision"]
         )
     pair.record("B", "alarm_notify", "warning", "Cannot POST /in/Zx81 with signing-Kk91")
-    for _ in range(2):  # read from the store, then remembered
-        assert "Cannot POST [redacted] with [redacted]" in json.dumps(collect_on(pair))
+    for _ in range(2):  # the first pass reads the store, the second the cache
+        assert "Cannot POST [redacted] with [redacted]" in json.dumps(collect_support_file(pair))
 
 
 def test_events_in_the_support_file_name_no_database_row(pair: Pair) -> None:
-    pair.record("B", "verify_differs", "critical", "The data differs", "public.session: Ss42")  # as version 0.2 did
+    # Version 0.2 wrote row values into events.
+    pair.record("B", "verify_differs", "critical", "The data differs", "public.session: Ss42")
     pair.run(1)
-    text = json.dumps(collect_on(pair)["gateways"][1]["events"])
+    text = json.dumps(collect_support_file(pair)["gateways"][1]["events"])
     assert "public.session" in text
     assert "Ss42" not in text
 
 
 def test_the_log_in_memory_is_bounded() -> None:
-    recent = support.RecentLog()
+    recent = support.RecentLogHandler()
     for number in range(2000):
         recent.handle(logging.makeLogRecord({"msg": f"{number} {'x' * (5000 if number == 1998 else 1)}"}))
     assert len(recent.lines) == support.MAX_LOG_LINES

@@ -21,8 +21,8 @@ from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.membership import pairing
-from flask_hsmx_cluster.membership.introduction import describe_self
-from flask_hsmx_cluster.membership.join import JoinManager, _Conversation
+from flask_hsmx_cluster.membership.introduction import describe_this_gateway
+from flask_hsmx_cluster.membership.join import JoinManager, _PairingClient
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, settings_of_one, without_real_links
@@ -57,7 +57,7 @@ def test_valid_json_is_read_unchanged() -> None:
 
 
 def send_raw_request(world: World, payload: bytes) -> Any:
-    """Let gateway B ask A for something, whatever it is."""
+    """Send an unchecked request from gateway B to gateway A."""
     rpc = world.a.agent.rpc
     keys = world.b.store.keys()
     own = world.a.agent.cluster.node_id
@@ -68,9 +68,9 @@ def send_raw_request(world: World, payload: bytes) -> Any:
 
 
 def test_a_lone_surrogate_from_the_peer_is_refused(world: World, caplog: pytest.LogCaptureFixture) -> None:
-    facts = {**world.b.agent.cluster.own_info().__dict__, "name": "\ud800"}
+    joiner_info = {**world.b.agent.cluster.own_info().__dict__, "name": "\ud800"}
     before = world.a.store.peer()
-    answer = send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
+    answer = send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": joiner_info}).encode())
     assert not answer["ok"]
     assert "does not understand" in answer["error"]["message"]
     assert world.a.store.peer() == before
@@ -78,10 +78,10 @@ def test_a_lone_surrogate_from_the_peer_is_refused(world: World, caplog: pytest.
 
 
 def test_an_invalid_http_port_of_the_peer_is_not_stored(world: World) -> None:
-    """Read from the node store it would count as damage."""
-    facts = {**world.b.agent.cluster.own_info().__dict__, "http_port": 0}
+    """A stored invalid port would make the node store count as damaged."""
+    joiner_info = {**world.b.agent.cluster.own_info().__dict__, "http_port": 0}
     before = world.a.store.peer()
-    send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": facts}).encode())
+    send_raw_request(world, json.dumps({"verb": "hello", "arguments": {}, "facts": joiner_info}).encode())
     assert world.a.store.peer() == before
     world.a.store.check_integrity()
 
@@ -128,9 +128,12 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
         cluster = world.b.agent.cluster
         joiner = pairing.Joiner(cluster.node_id, pairing.code_hash(code))
         joiner.on_offer(post(joiner.hello()))
-        facts = write(describe_self(cluster, world.b.heartbeat, world.b.config))
+        joiner_info = write(describe_this_gateway(cluster, world.b.heartbeat, world.b.config))
         for _ in range(5):
-            for verb, arguments in (("introduce", {"facts": facts, "ends": ENDS_OF_B}), ("echo", {"token": "5" * 64})):
+            for verb, arguments in (
+                ("introduce", {"facts": joiner_info, "ends": ENDS_OF_B}),
+                ("echo", {"token": "5" * 64}),
+            ):
                 payload = json.dumps({"verb": verb, "arguments": arguments}).encode()
                 assert json.loads(joiner.on_answer(post(joiner.request(payload))))["ok"]
         world.close()
@@ -138,7 +141,7 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
 
 
 class _FixedReplyJoiner:
-    """A gateway with a code that answers the same to everything."""
+    """A fake pairing client that returns the same reply to every request."""
 
     def __init__(self, answer: bytes) -> None:
         self.answer = answer
@@ -153,13 +156,13 @@ class _FixedReplyJoiner:
 @pytest.mark.parametrize("answer", [DEEP, b'{"ok": true, "result": {"heard": 5}}'])
 def test_a_malformed_pairing_reply_fails_the_join(answer: bytes) -> None:
     joiner: Any = _FixedReplyJoiner(answer)
-    talk = _Conversation(joiner, lambda *arguments: b"", None, 80, "/pair")  # type: ignore[arg-type]
+    talk = _PairingClient(joiner, lambda *arguments: b"", None, 80, "/pair")  # type: ignore[arg-type]
     with pytest.raises(PairingFailed, match="invalid"):
         JoinManager._exchange_echoes(talk, {}, 5555)
 
 
 def worker_with_output(kind: type[WorkerProcess], output: bytes) -> WorkerProcess:
-    """Return the agent's end of a process that has said something."""
+    """Return the agent's client of a worker process that has written the given output."""
     child = kind()
     (prompt, far) = socket.socketpair()
     prompt.setblocking(False)
@@ -188,10 +191,10 @@ def test_a_worker_with_malformed_output_is_stopped_without_an_exception(
     kind: type[WorkerProcess], output: bytes
 ) -> None:
     child: Any = worker_with_output(kind, output)
-    hand = DatabaseClient(child) if kind is ReplicatorProcess else ServicesClient(child, lambda *arguments: None)
-    if (events := hand.receive()) is not None:
+    client = DatabaseClient(child) if kind is ReplicatorProcess else ServicesClient(child, lambda *arguments: None)
+    if (events := client.receive()) is not None:
         assert events == [], "it says nothing that concerns the core"
-        assert hand.receive() is None, "it has gone"
+        assert client.receive() is None, "it has gone"
     assert child.fileno() is None
     assert not child.alive()
 

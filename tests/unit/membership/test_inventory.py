@@ -39,7 +39,7 @@ from ..replication.test_forming import MB, Database, databases, state_of, world 
     ],
 )
 def test_a_joiner_with_more_data_is_warned(own: Inventory, peer: Inventory, warning: str) -> None:
-    findings = list(inventory.check_direction(own, peer, "A"))
+    findings = list(inventory.check_join_direction(own, peer, "A"))
     assert [warning in finding.text and not finding.blocking for finding in findings] == [True] * bool(warning)
 
 

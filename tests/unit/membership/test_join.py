@@ -16,7 +16,7 @@ from sqlalchemy import text
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PairingFailed, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.membership import join
-from flask_hsmx_cluster.membership.introduction import describe_self
+from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.settings import checks
 from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, port, settings_of_one, without_real_links
 
@@ -34,8 +34,8 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         world.close()
 
 
-def state_of(world: World) -> list[Any]:
-    """Everything that forming may change."""
+def capture_state(world: World) -> list[Any]:
+    """Return all state of both gateways that creating or joining a cluster may change."""
     state = []
     for gateway in world.gateways.values():
         store = gateway.store
@@ -45,11 +45,11 @@ def state_of(world: World) -> list[Any]:
     return state
 
 
-def keys_of(error: ChecksFailed) -> set[str]:
+def list_blocking_keys(error: ChecksFailed) -> set[str]:
     return {finding.key for finding in error.findings if finding.blocking}
 
 
-def test_a_new_cluster_becomes_active_at_once_and_shows_a_code(world: World) -> None:
+def test_a_new_cluster_becomes_active_at_once_and_shows_a_pairing_code(world: World) -> None:
     made = world.a.service.create(settings_of_one())
     assert made["revision"] == 1
     assert made["expires_in_s"] == 600
@@ -101,7 +101,7 @@ def test_gateways_cloned_from_a_booted_image_can_join(world: World) -> None:
 
 
 def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
-    """Both have one machine id, and the store knew no network card yet."""
+    """Both gateways have the same machine id, and the store has recorded no network card yet."""
     a = world.a
     b = world.b
     (world.root / "B" / "machine-id").write_text("machine A")
@@ -142,16 +142,16 @@ def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: 
 
 
 def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: World) -> None:
-    """Anybody on the guests' network can send them: a dead gateway must be replaceable all the same."""
+    """Any guest can send wrong codes, and must not be able to block pairing."""
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
+    before = capture_state(world)
     connection = world.a.store.file._engine.raw_connection().driver_connection
     written = set()
     for _ in range(10):
         with pytest.raises(PairingFailed, match="does not accept"):
             world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
         written.add(connection.total_changes)
-    assert state_of(world) == before
+    assert capture_state(world) == before
     assert world.a.event_kinds().count("pairing_attempt") == 1
     assert len(written) == 1
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -201,111 +201,113 @@ def test_a_used_code_is_refused_for_another_gateway(world: World) -> None:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
-def test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing(world: World) -> None:
+def test_garbage_at_the_public_endpoints_is_refused_without_side_effects(world: World) -> None:
     world.form()
-    before = state_of(world)
+    before = capture_state(world)
     for message in ("", "AAAA", "not base64!", "QUJDRA==" * 50):
         with pytest.raises(RequestRefused):
             world.a.service.peer(message, "10.9.0.2")
         with suppress(RequestRefused):
             world.a.service.pair(message)
-    assert state_of(world) == before
+    assert capture_state(world) == before
 
 
 # -- every finding of the table: refused, nothing changed on either ---------------------------------------------
 
 
-def _missing_port(world: World) -> None:
+def _remove_port(world: World) -> None:
     world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "sync0"]
 
 
-def _missing_address(world: World) -> None:
+def _remove_address(world: World) -> None:
     world.b.heartbeat.own_ports[1]["addresses"] = []
 
 
-def _no_carrier(world: World) -> None:
+def _drop_carrier(world: World) -> None:
     world.b.heartbeat.own_ports[2]["carrier"] = False
 
 
-def _no_carrier_on_inviter(world: World) -> None:
+def _drop_carrier_on_inviter(world: World) -> None:
     world.a.heartbeat.own_ports[2]["carrier"] = False
 
 
-def _renamed_port(world: World) -> None:
+def _rename_port(world: World) -> None:
     world.b.heartbeat.own_ports[0] = port("eth7", world.b.heartbeat.mac, "10.0.0.2/24")
 
 
-def _address_in_use(world: World) -> None:
+def _occupy_address(world: World) -> None:
     world.b.heartbeat.stranger = "02:66:66:66:66:66"
 
 
-def _other_network(world: World) -> None:
+def _separate_networks(world: World) -> None:
     world.b.heartbeat.blind = True
 
 
-def _same_name(world: World) -> None:
+def _duplicate_name(world: World) -> None:
     object.__setattr__(world.b.config, "node_name", "a")
 
 
-def _unheard_link(world: World) -> None:
+def _block_backup_link(world: World) -> None:
     HeardWindow.unheard = {"backup"}
 
 
 FAULTS: list[tuple[str, Callable[[World], None]]] = [
-    ("port_missing", _missing_port),
-    ("address_missing", _missing_address),
-    ("no_carrier", _no_carrier),
-    ("no_carrier", _no_carrier_on_inviter),
-    ("port_names_differ", _renamed_port),
-    ("virtual_ip_in_use", _address_in_use),
-    ("not_same_network", _other_network),
-    ("node_name", _same_name),
-    ("heartbeat_unreachable", _unheard_link),
+    ("port_missing", _remove_port),
+    ("address_missing", _remove_address),
+    ("no_carrier", _drop_carrier),
+    ("no_carrier", _drop_carrier_on_inviter),
+    ("port_names_differ", _rename_port),
+    ("virtual_ip_in_use", _occupy_address),
+    ("not_same_network", _separate_networks),
+    ("node_name", _duplicate_name),
+    ("heartbeat_unreachable", _block_backup_link),
 ]
 
 
 @pytest.mark.parametrize(("key", "fault"), FAULTS, ids=[fault.__name__ for _, fault in FAULTS])
-def test_each_finding_refuses_and_changes_nothing(world: World, key: str, fault: Callable[[World], None]) -> None:
+def test_each_failed_preflight_check_refuses_the_join_and_changes_nothing(
+    world: World, key: str, fault: Callable[[World], None]
+) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
+    before = capture_state(world)
     fault(world)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert key in keys_of(failed.value)
+    assert key in list_blocking_keys(failed.value)
     assert all(finding.remedy for finding in failed.value.findings)
-    assert state_of(world) == before
+    assert capture_state(world) == before
 
 
-def test_unreachable_web_app_refuses(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_join_is_refused_if_the_web_app_is_unreachable(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
-    # from A to B only: the joiner's own tries succeed, the creator's does not
+    before = capture_state(world)
+    # Block only A to B: the joiner's test packets arrive, but the inviter's do not.
     monkeypatch.setattr(checks, "reachable", lambda route, port: "refused" if route.remote.endswith(".2") else "")
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert keys_of(failed.value) == {"http_unreachable"}
+    assert list_blocking_keys(failed.value) == {"http_unreachable"}
     assert "TCP port 80" in str(failed.value)
-    assert state_of(world) == before
+    assert capture_state(world) == before
 
 
-def let_joiner_report(monkeypatch: pytest.MonkeyPatch, **changes: int) -> None:
-    monkeypatch.setattr(join, "describe_self", lambda *parts: replace(describe_self(*parts), **changes))
+def override_joiner_info(monkeypatch: pytest.MonkeyPatch, **changes: int) -> None:
+    monkeypatch.setattr(join, "describe_this_gateway", lambda *parts: replace(describe_this_gateway(*parts), **changes))
 
 
-def test_incompatible_protocol_refuses(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_join_is_refused_if_the_protocols_are_incompatible(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
-    let_joiner_report(monkeypatch, protocol=9, protocol_least=9)
+    before = capture_state(world)
+    override_joiner_info(monkeypatch, protocol=9, protocol_least=9)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
-    assert "protocol_incompatible" in keys_of(failed.value)
-    assert state_of(world) == before
+    assert "protocol_incompatible" in list_blocking_keys(failed.value)
+    assert capture_state(world) == before
 
 
 def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
     code = world.a.service.create({**settings_of_one(), "notify": [target]})["code"]
-    let_joiner_report(monkeypatch, protocol=5, protocol_least=1)
+    override_joiner_info(monkeypatch, protocol=5, protocol_least=1)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
     assert [(finding.key, finding.remedy[:8]) for finding in failed.value.findings] == [
@@ -317,7 +319,7 @@ def test_a_full_disk_or_a_port_in_use_refuses_the_join(world: World, monkeypatch
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: type("Usage", (), {"free": 1_000_000})())
     with pytest.raises(ChecksFailed) as failed:
         world.a.service.create(settings_of_one())
-    assert keys_of(failed.value) == {"disk_space"}
+    assert list_blocking_keys(failed.value) == {"disk_space"}
     assert world.a.store.revision_state() is None
     assert world.a.heartbeat.membership is None
 
@@ -334,21 +336,21 @@ def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
 
 def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
+    before = capture_state(world)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, {"sync": ENDS_OF_B["sync"]})
-    assert keys_of(failed.value) == {"link_end_missing"}
-    assert state_of(world) == before
+    assert list_blocking_keys(failed.value) == {"link_end_missing"}
+    assert capture_state(world) == before
 
 
 def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
-    before = state_of(world)
+    before = capture_state(world)
     world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.a.heartbeat.refuse = ""
-    assert state_of(world) == before
+    assert capture_state(world) == before
 
 
 def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
@@ -362,13 +364,13 @@ def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> N
 
 
 def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It must not tell the other gateway that it has left, and come up as a member after all."""
+    """The joiner must not announce that it has left and later restart as a member."""
     code = world.a.service.create(settings_of_one())["code"]
     world.b.heartbeat.refuse = "No such device"
     with monkeypatch.context() as disk:
 
         def tap(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
-            if world.b.store.joining() is not None:  # what was agreed is written
+            if world.b.store.joining() is not None:  # the joiner has stored the agreed join
                 disk.setattr(world.b.store, "forget_cluster", Mock(side_effect=StoreError("The disk is full.")))
             return deliver()
 
@@ -400,11 +402,11 @@ class MessageDropper:
         self.at = at
         self.request = request
         self.for_good = for_good
-        self.seen = 0
+        self.message_count = 0
 
     def __call__(self, to: str, path: str, deliver: Callable[[], bytes]) -> bytes:
-        self.seen += 1
-        lose = self.seen >= self.at if self.for_good else self.seen == self.at
+        self.message_count += 1
+        lose = self.message_count >= self.at if self.for_good else self.message_count == self.at
         if lose and self.request:
             raise PeerUnavailable("lost")
         answer = deliver()
@@ -467,7 +469,7 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
     assert world.a.store.revision_state().applied.number == 2
 
 
-def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> None:
+def test_a_join_without_a_commit_reply_can_be_cancelled(world: World) -> None:
     code = world.a.service.create(settings_of_one())["code"]
     world.tap = MessageDropper(7, request=False, for_good=True)
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
@@ -483,7 +485,7 @@ def test_a_join_whose_last_answer_never_comes_can_be_given_up(world: World) -> N
         world.b.service.leave(force=True)
 
 
-def test_settings_that_cannot_work_are_refused_on_creation(world: World) -> None:
+def test_creating_a_cluster_with_invalid_settings_is_refused(world: World) -> None:
     for settings in (
         settings_of_one(links=[]),
         settings_of_one(nodes=[]),

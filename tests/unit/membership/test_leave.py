@@ -67,7 +67,7 @@ def test_a_gateway_stays_a_member_if_its_leave_cannot_be_stored(world: World, na
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", [1, 2])
 def test_a_crash_during_a_leave_leaves_a_consistent_state(world: World, at: int, delivered: bool) -> None:
-    """Never one of a cluster that has gone on without it: it would serve with the old key and settings."""
+    """The gateway must not restart as a member, with the old key, after the peer has removed it."""
     world.b.service.peer_ports()  # the first request of an agent's run is sent twice
     world.tap = Stop(at, delivered)
     with pytest.raises(Stop.Died):
@@ -89,6 +89,6 @@ def test_requests_of_a_gateway_that_has_left_are_refused(world: World) -> None:
     old_keys = world.b.store.keys()
     revision_state = world.b.store.revision_state()
     world.b.service.leave()
-    world.b.store.save_revision_state(revision_state, old_keys)  # a backup of its disk, put back
+    world.b.store.save_revision_state(revision_state, old_keys)  # simulate restoring B's disk from a backup
     with pytest.raises(PeerUnavailable):
         world.b.service.peer_ports()

@@ -18,7 +18,7 @@ C = "cc" * 16
 SECRET = b"s" * 32
 
 
-def offerer(**arguments: object) -> Offerer:
+def make_offerer(**arguments: object) -> Offerer:
     return Offerer(A, SECRET, 100.0, **arguments)  # type: ignore[arg-type]
 
 
@@ -26,15 +26,15 @@ def echo(joiner: str, payload: bytes) -> bytes:
     return b"answer to " + payload
 
 
-def proven(inviter: Offerer, node: str = B) -> Joiner:
+def connect_joiner(inviter: Offerer, node: str = B) -> Joiner:
     joiner = Joiner(node, SECRET)
     joiner.on_offer(inviter.receive(joiner.hello(), 0, echo))
     return joiner
 
 
-def test_requests_pass_once_the_code_is_proved() -> None:
-    inviter = offerer()
-    joiner = proven(inviter)
+def test_requests_are_handled_after_the_joiner_proves_the_pairing_code() -> None:
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
     assert joiner.peer_id == A
     for word in (b"one", b"two", b"three"):
         assert joiner.on_answer(inviter.receive(joiner.request(word), 1, echo)) == b"answer to " + word
@@ -42,20 +42,20 @@ def test_requests_pass_once_the_code_is_proved() -> None:
 
 def test_the_handler_gets_the_joiners_node_id() -> None:
     joiner_ids: list[str] = []
-    inviter = offerer()
-    inviter.receive(proven(inviter).request(b"x"), 0, lambda joiner, _: (joiner_ids.append(joiner), b"")[1])
+    inviter = make_offerer()
+    inviter.receive(connect_joiner(inviter).request(b"x"), 0, lambda joiner, _: (joiner_ids.append(joiner), b"")[1])
     assert joiner_ids == [B]
 
 
-def test_repeated_bytes_get_the_same_answer_and_are_carried_out_once() -> None:
-    inviter = offerer()
+def test_a_resent_request_gets_the_same_answer_and_runs_once() -> None:
+    inviter = make_offerer()
     calls = []
 
     def count(joiner: str, payload: bytes) -> bytes:
         calls.append(payload)
         return b"done"
 
-    joiner = proven(inviter)
+    joiner = connect_joiner(inviter)
     request = joiner.request(b"commit")
     first = inviter.receive(request, 0, count)
     assert inviter.receive(request, 1000, count) == first  # even when the code has expired meanwhile
@@ -63,10 +63,10 @@ def test_repeated_bytes_get_the_same_answer_and_are_carried_out_once() -> None:
     assert joiner.on_answer(first) == b"done"
 
 
-def test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code() -> None:
+def test_wrong_codes_reveal_nothing_are_reported_once_and_leave_the_code_valid() -> None:
     reports: list[bool] = []
-    inviter = offerer(on_wrong_code=lambda: reports.append(True))
-    rightful = proven(inviter)
+    inviter = make_offerer(on_wrong_code=lambda: reports.append(True))
+    rightful = connect_joiner(inviter)
     answers = set()
     for _ in range(100):
         joiner = Joiner(C, b"wrong" * 6 + b"..")
@@ -82,8 +82,8 @@ def test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code() -> No
 
 
 def test_an_expired_code_is_refused() -> None:
-    inviter = offerer()
-    joiner = proven(inviter)
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
     assert inviter.is_valid(99.9)
     assert not inviter.is_valid(100.0)
     with pytest.raises(PairingFailed, match="no valid pairing code"):
@@ -91,27 +91,27 @@ def test_an_expired_code_is_refused() -> None:
 
 
 def test_a_used_code_works_only_for_the_same_joiner() -> None:
-    inviter = offerer(joiner=B)
-    stranger = proven(inviter, C)
+    inviter = make_offerer(joiner=B)
+    stranger = connect_joiner(inviter, C)
     with pytest.raises(PairingFailed, match="used by another"):
         stranger.on_answer(inviter.receive(stranger.request(b"x"), 0, echo))
-    joiner = proven(inviter, B)
+    joiner = connect_joiner(inviter, B)
     assert joiner.on_answer(inviter.receive(joiner.request(b"x"), 0, echo)) == b"answer to x"
 
 
-def test_the_joiner_detects_an_offerer_without_the_code() -> None:
+def test_the_joiner_detects_a_server_that_does_not_know_the_pairing_code() -> None:
     impostor = Offerer(A, b"0" * 32, 100.0)
-    joiner = proven(impostor)
-    real = offerer()
+    joiner = connect_joiner(impostor)
+    real = make_offerer()
     assert impostor.receive(joiner.request(b"x"), 0, echo)[5] == 5
-    joiner = proven(real)
-    other = proven(real, C)
+    joiner = connect_joiner(real)
+    other = connect_joiner(real, C)
     with pytest.raises(PairingFailed, match="did not come from"):
         joiner.on_answer(real.receive(other.request(b"x"), 0, echo))
 
 
-def test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere() -> None:
-    inviter = offerer()
+def test_a_man_in_the_middle_with_substituted_keys_is_refused() -> None:
+    inviter = make_offerer()
     middle = Offerer(A, b"0" * 32, 100.0)
     joiner = Joiner(B, SECRET)
     joiner.on_offer(middle.receive(joiner.hello(), 0, echo))
@@ -120,31 +120,31 @@ def test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere() -> None:
 
 
 def test_pairing_with_the_own_node_id_is_refused() -> None:
-    inviter = offerer()
+    inviter = make_offerer()
     joiner = Joiner(A, SECRET)
     with pytest.raises(PairingFailed, match="own"):
         joiner.on_offer(inviter.receive(joiner.hello(), 0, echo))
 
 
-def test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later() -> None:
-    inviter = offerer()
-    joiner = proven(inviter)
+def test_a_recorded_exchange_cannot_be_decrypted_with_the_code_later() -> None:
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
     request = joiner.request(b"the cluster key")
-    again = offerer()  # same code, same ids: only the ephemeral keys differ
+    again = make_offerer()  # same code, same ids: only the ephemeral keys differ
     assert again.receive(request, 0, lambda *_: pytest.fail("opened"))[5] == 5
 
 
-def test_sessions_are_bounded() -> None:
-    inviter = offerer()
+def test_the_number_of_pairing_sessions_is_limited() -> None:
+    inviter = make_offerer()
     for number in range(pairing.MAX_SESSIONS + 5):
-        joiner = proven(inviter, f"{number:032x}")
+        joiner = connect_joiner(inviter, f"{number:032x}")
         inviter.receive(joiner.request(b"x"), 0, echo)
     assert len(inviter._sessions) == pairing.MAX_SESSIONS
 
 
 @given(st.binary(max_size=300))
 def test_garbage_is_refused(data: bytes) -> None:
-    inviter = offerer()
+    inviter = make_offerer()
     for message in (data, inviter.receive(b"", 0, echo)[:6] + data):
         answer = inviter.receive(message, 0, lambda *_: pytest.fail("opened"))
         assert len(answer) == 7
@@ -152,8 +152,8 @@ def test_garbage_is_refused(data: bytes) -> None:
 
 @pytest.mark.parametrize("position", range(0, 200, 7))
 def test_a_flipped_byte_is_refused_without_a_crash(position: int) -> None:
-    inviter = offerer()
-    joiner = proven(inviter)
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
     inviter.receive(joiner.request(b"first"), 0, echo)
     request = bytearray(joiner.request(b"second" * 20))
     request[position % len(request)] ^= 0x40
@@ -161,38 +161,38 @@ def test_a_flipped_byte_is_refused_without_a_crash(position: int) -> None:
 
 
 def test_truncated_messages_raise_typed_errors_only() -> None:
-    inviter = offerer()
+    inviter = make_offerer()
     offer = inviter.receive(Joiner(B, SECRET).hello(), 0, echo)
     for length in range(len(offer)):
         with pytest.raises(PairingFailed):
             Joiner(B, SECRET).on_offer(offer[:length])
     for length in range(0, 120, 5):
-        joiner = proven(inviter)
+        joiner = connect_joiner(inviter)
         answer = inviter.receive(joiner.request(b"x"), 0, echo)
         with pytest.raises(PairingFailed):
             joiner.on_answer(answer[:length] if length < len(answer) else b"")
 
 
-def test_keys_of_low_order_are_refused() -> None:
-    inviter = offerer()
+def test_low_order_public_keys_are_refused() -> None:
+    inviter = make_offerer()
     hello = bytearray(Joiner(B, SECRET).hello())
     hello[-32:] = bytes(32)
     inviter.receive(bytes(hello), 0, echo)
-    request = bytearray(proven(inviter).request(b"x"))
+    request = bytearray(connect_joiner(inviter).request(b"x"))
     request[6 + 16 : 6 + 16 + 32] = bytes(32)
     assert len(inviter.receive(bytes(request), 0, echo)) == 7
 
 
 def test_oversized_messages_are_refused() -> None:
-    inviter = offerer()
-    joiner = proven(inviter)
+    inviter = make_offerer()
+    joiner = connect_joiner(inviter)
     assert len(inviter.receive(joiner.request(bytes(pairing.MAX_MESSAGE)), 0, echo)) == 7
 
 
 # -- the code ---------------------------------------------------------------------------------------------------
 
 
-def test_codes_have_95_random_bits_and_are_read_as_people_type_them() -> None:
+def test_pairing_codes_have_95_random_bits_and_tolerate_typing_variants() -> None:
     codes = {new_code() for _ in range(50)}
     assert len(codes) == 50
     for code in codes:

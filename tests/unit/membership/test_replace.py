@@ -24,19 +24,19 @@ ENDS_OF_C = {
     "backup": {"port": "backup0", "address": "10.8.0.3/24"},
 }
 
-#: Of the agent whose heartbeats are heard.
+#: The run id of the agent that sends the heartbeats.
 RUN = b"this run"
 
 
-def dead(world: World, name: str = "B") -> World:
-    """Let a gateway be dead: no answer, no address."""
+def kill_gateway(world: World, name: str = "B") -> World:
+    """Simulate a dead gateway, which answers nothing and holds no address."""
     world.cut = True
     world.gateways[name].heartbeat.role = "standalone"
     return world
 
 
-def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
-    dead(world)
+def test_replacing_the_peer_keeps_the_settings_and_shows_a_pairing_code(world: World) -> None:
+    kill_gateway(world)
     before = world.a.store.keys()
     answer = world.a.service.replace()
     assert answer["replaced"] == "B"
@@ -52,7 +52,7 @@ def test_the_survivor_keeps_its_settings_and_shows_a_code(world: World) -> None:
 
 
 def test_refusals_about_a_dead_peer_advise_replacing_it(world: World) -> None:
-    dead(world)
+    kill_gateway(world)
     for act in (world.a.service.leave, world.a.service.pairing_code):
         with pytest.raises(ClusterError) as refused:
             act()
@@ -60,26 +60,26 @@ def test_refusals_about_a_dead_peer_advise_replacing_it(world: World) -> None:
     assert world.a.heartbeat.role == "active"
 
 
-def test_the_new_gateway_joins_with_the_code_and_the_dead_one_stays_out(world: World) -> None:
-    dead(world)
+def test_the_replacement_joins_and_the_replaced_gateway_is_refused(world: World) -> None:
+    kill_gateway(world)
     revision_state = world.b.store.revision_state()
     keys = world.b.store.keys()
     code = world.a.service.replace()["code"]
     world.cut = False
     with pytest.raises(Replaced):
-        world.b.service.peer_ports()  # it is switched on again
+        world.b.service.peer_ports()  # B is running again
     assert world.a.service.status()["counters"]["peer_refused_retired_key"]
-    world.b.service.leave(force=True)  # stands for another machine, whose disk is empty
+    world.b.service.leave(force=True)  # B now plays a new machine with an empty disk
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A", "B"]
     world.b.store.forget_cluster()
-    world.b.store.save_revision_state(revision_state, keys)  # a backup of the dead one's disk, put back
+    world.b.store.save_revision_state(revision_state, keys)  # simulate restoring the dead gateway's disk from a backup
     with pytest.raises(Replaced):
         world.b.service.peer_ports()
 
 
-def test_a_stranger_does_not_get_in_without_the_code(world: World) -> None:
-    dead(world)
+def test_an_unknown_gateway_cannot_join_without_the_pairing_code(world: World) -> None:
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
     world.b.service.leave(force=True)
@@ -94,14 +94,14 @@ def test_replacing_is_refused_while_the_peers_agent_answers(world: World) -> Non
 
 
 def test_replacing_is_refused_while_heartbeats_arrive(world: World) -> None:
-    dead(world)
+    kill_gateway(world)
     world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     with pytest.raises(RequestRefused, match="its heartbeats arrive on backup"):
         world.a.service.replace()
 
 
 def test_replacing_is_refused_while_the_peer_answers_for_the_virtual_ip(world: World) -> None:
-    world.cut = True  # the cables are cut, the other one serves
+    world.cut = True  # the links are cut, but the peer still serves
     world.a.heartbeat.role = "passive"
     world.b.heartbeat.role = "active"
     with pytest.raises(RequestRefused, match=f"another machine answers at {LAN_ADDRESS}"):
@@ -116,7 +116,7 @@ def test_replacing_is_refused_without_a_peer(world: World) -> None:
 
 
 def test_a_kernel_error_during_replacing_keeps_the_peer(world: World) -> None:
-    dead(world)
+    kill_gateway(world)
     keys = world.a.store.keys()
     world.a.heartbeat.refuse = "The kernel says no."
     with pytest.raises(Exception, match="kernel"):
@@ -137,8 +137,8 @@ def alarms(gateway: Gateway) -> list[str]:
 
 
 def replaced(world: World) -> World:
-    """B was dead, and is on again; a new gateway C has taken its place."""
-    dead(world)
+    """Return a cluster in which gateway C has replaced the dead gateway B, and B is running again."""
+    kill_gateway(world)
     code = world.a.service.replace()["code"]
     world.cut = False
     c = world.start("C")
@@ -150,8 +150,8 @@ def replaced(world: World) -> World:
 
 
 @pytest.mark.parametrize("role", ["passive", "active"])
-def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str) -> None:
-    dead(world)
+def test_a_replaced_gateway_stays_evicted_until_it_leaves_the_cluster(world: World, role: str) -> None:
+    kill_gateway(world)
     code = world.a.service.replace()["code"]
     world.cut = False
     world.b.heartbeat.role = role
@@ -169,7 +169,7 @@ def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str)
         assert world.b.event_kinds().count("was_replaced") == 1
         world.cut = True
         world.b.heartbeat.role = "standalone"
-        world.restart("B")  # it remembers, and need not ask
+        world.restart("B")  # B has stored that it was replaced
     assert world.a.heartbeat.role == "active"
     assert alarms(world.a) == []
     assert world.b.service.leave()["left"], "there is nobody to be told"
@@ -179,24 +179,26 @@ def test_a_replaced_gateway_stays_out_until_it_has_left(world: World, role: str)
     assert world.b.heartbeat.role == "passive"
 
 
-def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: World) -> None:
-    """One that reaches nobody but the new gateway cannot ask: it does not know it."""
+def test_heartbeats_with_a_retired_key_get_an_eviction_notice(world: World) -> None:
+    """The replaced gateway may reach only its successor, which it does not know and cannot ask."""
     c = replaced(world).gateways["C"]
-    heartbeat = heartbeat_of(world.b)
+    heartbeat = encode_heartbeat(world.b)
     for member in (world.a, c):
-        dismissal = dismissal_of(member)
+        dismissal = build_eviction_notice(member)
         answer = dismissal.answer(heartbeat, "lan0", 100.0)
         assert answer
-        assert dismissal_of(world.b).is_notice_for_us(answer, RUN)
+        assert build_eviction_notice(world.b).is_notice_for_us(answer, RUN)
         assert not dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S - 0.01)
         assert dismissal.answer(heartbeat, "sync", 100.0)
         assert dismissal.answer(heartbeat, "lan0", 100.0 + EVICTION_INTERVAL_S)
-        assert not dismissal_of(world.b).is_notice_for_us(answer, b"later on"), "a recording, after a restart"
-        assert not any(dismissal_of(datagram).is_notice_for_us(answer, RUN) for datagram in (world.a, c)), (
+        assert not build_eviction_notice(world.b).is_notice_for_us(answer, b"later on"), "a recording, after a restart"
+        assert not any(build_eviction_notice(datagram).is_notice_for_us(answer, RUN) for datagram in (world.a, c)), (
             "their key is newer"
         )
-        assert not any(dismissal_of(world.b).is_notice_for_us(datagram, RUN) for datagram in damaged(answer))
-    assert not any(dismissal_of(c).answer(datagram, "lan0", 200.0) for datagram in damaged(heartbeat))
+        assert not any(
+            build_eviction_notice(world.b).is_notice_for_us(datagram, RUN) for datagram in list_corruptions(answer)
+        )
+    assert not any(build_eviction_notice(c).answer(datagram, "lan0", 200.0) for datagram in list_corruptions(heartbeat))
     world.b.agent.cluster.withdraw()
     world.b.agent.cluster.withdraw()
     assert world.b.heartbeat.role == "standalone"
@@ -204,18 +206,18 @@ def test_heartbeats_under_a_retired_key_are_answered_with_a_dismissal(world: Wor
     assert world.b.event_kinds().count("was_replaced") == 1
 
 
-def test_members_do_not_dismiss_each_other(world: World) -> None:
+def test_members_do_not_evict_each_other(world: World) -> None:
     c = replaced(world).gateways["C"]
     for gateway, other in ((world.a, c), (c, world.a)):
-        assert dismissal_of(gateway).answer(heartbeat_of(other), "lan0", 100.0) is None
+        assert build_eviction_notice(gateway).answer(encode_heartbeat(other), "lan0", 100.0) is None
 
 
-def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
-    """The survivor's disk was put back to before the replacement: one of the two has to serve."""
+def test_a_replaced_gateway_evicts_no_other_gateway(world: World) -> None:
+    """The survivor was restored from an older backup. One of the two gateways must keep serving."""
     revision_state = world.a.store.revision_state()
     keys = world.a.store.keys()
     assert revision_state is not None
-    dead(world)
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
     world.b.heartbeat.role = "passive"
@@ -228,38 +230,40 @@ def test_a_replaced_gateway_dismisses_nobody(world: World) -> None:
     assert "replaced" not in alarms(world.a)
 
 
-def membership_of(gateway: Gateway) -> Membership:
+def get_membership(gateway: Gateway) -> Membership:
     membership = gateway.heartbeat.membership
     assert membership is not None
     return membership
 
 
-def dismissal_of(gateway: Gateway) -> EvictionNotice:
-    return topology.create_eviction_notice(membership_of(gateway))
+def build_eviction_notice(gateway: Gateway) -> EvictionNotice:
+    return topology.create_eviction_notice(get_membership(gateway))
 
 
-def heartbeat_of(gateway: Gateway) -> bytes:
-    codec = topology.create_codec(membership_of(gateway), RUN)
+def encode_heartbeat(gateway: Gateway) -> bytes:
+    codec = topology.create_codec(get_membership(gateway), RUN)
     return codec.encode(Heartbeat(MessageType.BEAT, Role.PASSIVE, Term(1, gateway.store.node_id)), 16, 100.0)
 
 
-def damaged(data: bytes) -> list[bytes]:
-    """Return it with one byte changed, for each of them, and cut short."""
+def list_corruptions(data: bytes) -> list[bytes]:
+    """Return every variant of the data with one byte changed, and every truncation of it."""
     changed = [data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :] for at in range(len(data))]
     return [*changed, *(data[:length] for length in range(len(data)))]
 
 
-def test_a_request_under_a_retired_key_gets_only_the_dismissal(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    dead(world)
+def test_a_request_with_a_retired_key_gets_only_an_eviction_notice(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
     answers: list[dict[str, Any]] = []
 
-    def opened(*arguments: Any) -> bytes:
+    def record_answer(*arguments: Any) -> bytes:
         answers.append(json.loads(open_answer(*arguments)))
         return json.dumps(answers[-1]).encode()
 
-    monkeypatch.setattr("flask_hsmx_cluster.core.node.peer.open_answer", opened)
+    monkeypatch.setattr("flask_hsmx_cluster.core.node.peer.open_answer", record_answer)
     before = world.a.store.revision_state()
     requests = list(world.a.heartbeat.requests)
     for address in ("10.9.0.2", "192.0.2.9"):
@@ -273,8 +277,8 @@ def test_a_request_under_a_retired_key_gets_only_the_dismissal(world: World, mon
     assert world.a.store.peer() is None
 
 
-def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> None:
-    dead(world)
+def test_a_replaced_gateway_can_leave_before_it_learns_of_its_eviction(world: World) -> None:
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
     world.b.heartbeat.role = "active"
@@ -284,7 +288,7 @@ def test_a_replaced_gateway_that_has_not_asked_yet_may_leave(world: World) -> No
 
 
 def test_a_replaced_gateway_withdraws_even_on_a_full_disk(world: World) -> None:
-    dead(world)
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
     world.b.heartbeat.role = "active"
@@ -295,24 +299,24 @@ def test_a_replaced_gateway_withdraws_even_on_a_full_disk(world: World) -> None:
 
 
 def test_a_replaced_gateway_cannot_replace_a_peer_that_answers(world: World) -> None:
-    dead(world)
+    kill_gateway(world)
     world.a.service.replace()
     world.cut = False
-    world.a.heartbeat.blind = world.b.heartbeat.blind = True  # the guests' network is out
+    world.a.heartbeat.blind = world.b.heartbeat.blind = True  # the guest network is down
     with pytest.raises(RequestRefused, match="A is still running: its agent answers"):
         world.b.service.replace()
 
 
 def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """That version sends no retired keys."""
+    """An inviter of an older version sends no retired keys."""
     propose = InvitationManager.propose_join
 
-    def earlier(self: InvitationManager, request: ProposeJoin) -> dict[str, Any]:
+    def propose_without_retired_keys(self: InvitationManager, request: ProposeJoin) -> dict[str, Any]:
         answer = propose(self, request)
         del answer["retired_keys"]
         return answer
 
-    monkeypatch.setattr(InvitationManager, "propose_join", earlier)
+    monkeypatch.setattr(InvitationManager, "propose_join", propose_without_retired_keys)
     c = replaced(world).gateways["C"]
     assert c.heartbeat.role == "passive"
     assert c.store.keys() == world.a.store.keys()
@@ -321,7 +325,7 @@ def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, mon
 
 def test_a_new_key_never_reuses_a_retired_key_id(world: World) -> None:
     replaced(world)
-    dead(world, "C")
+    kill_gateway(world, "C")
     world.a.service.replace()
     keys = [*world.a.store.keys(), *world.a.store.retired_keys()]
     assert [key.key_id for key in keys] == [3, 2, 1]

@@ -47,7 +47,7 @@ LOG = Target("log", "syslog", "")
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_socket_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (delivery, mail, syslog, webhook):
         monkeypatch.setattr(module, "SOCKET_TIMEOUT_S", 5.0)
 
@@ -60,7 +60,7 @@ class Certificate:
 
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory: pytest.TempPathFactory) -> Certificate:
-    """A certificate that nobody vouches for."""
+    """A self-signed certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     start = datetime.datetime(2020, 1, 1)
@@ -85,7 +85,7 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Certificate:
 
 
 @contextmanager
-def serving(server: socketserver.BaseServer) -> Iterator[int]:
+def run_server(server: socketserver.BaseServer) -> Iterator[int]:
     thread = threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True)
     thread.start()
     try:
@@ -101,12 +101,12 @@ class _Server(socketserver.ThreadingTCPServer):
     daemon_threads = True
 
     def handle_error(self, *_: Any) -> None:
-        """A client that goes away is what several tests are about."""
+        """Ignore errors: several tests disconnect the client on purpose."""
 
 
 @dataclass
-class Mailbox:
-    """A mail server: what it is to answer, and what it got."""
+class FakeMailServer:
+    """A fake mail server with configurable replies, which records what it receives."""
 
     tls: ssl.SSLContext | None = None
     starttls: bool = True
@@ -121,13 +121,13 @@ class Mailbox:
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
                 try:
-                    box._talk(self)
+                    box._serve_smtp_session(self)
                 finally:
                     self.connection.close()
 
         return Handler
 
-    def _talk(self, handler: socketserver.StreamRequestHandler) -> None:
+    def _serve_smtp_session(self, handler: socketserver.StreamRequestHandler) -> None:
         files = [handler.rfile, handler.wfile]
 
         def reply_with(text: str) -> None:
@@ -170,25 +170,25 @@ class Mailbox:
 
 
 @contextmanager
-def mailing(box: Mailbox, **changes: Any) -> Iterator[Target]:
-    with serving(_Server(("127.0.0.1", 0), box.handler())) as port:
+def run_mail_server(box: FakeMailServer, **changes: Any) -> Iterator[Target]:
+    with run_server(_Server(("127.0.0.1", 0), box.handler())) as port:
         yield replace(MAIL, address=f"127.0.0.1:{port}", **changes)
 
 
 @contextmanager
-def hooked(
+def run_webhook_server(
     answer: Callable[[http.server.BaseHTTPRequestHandler], None], context: ssl.SSLContext | None = None
 ) -> Iterator[tuple[Target, list[tuple[str, dict[str, str], bytes]]]]:
-    got: list[tuple[str, dict[str, str], bytes]] = []
+    received: list[tuple[str, dict[str, str], bytes]] = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            got.append((self.path, dict(self.headers), body))
+            received.append((self.path, dict(self.headers), body))
             answer(self)
 
         def do_GET(self) -> None:
-            got.append((self.path, {}, b""))
+            received.append((self.path, {}, b""))
 
         def log_message(self, *_: Any) -> None: ...
 
@@ -197,8 +197,8 @@ def hooked(
             connection, address = super().get_request()
             return (context.wrap_socket(connection, server_side=True) if context else connection), address
 
-    with serving(Server(("127.0.0.1", 0), Handler)) as port:
-        yield replace(HOOK, address=f"http{'s' if context else ''}://127.0.0.1:{port}/alarms?a=1"), got
+    with run_server(Server(("127.0.0.1", 0), Handler)) as port:
+        yield replace(HOOK, address=f"http{'s' if context else ''}://127.0.0.1:{port}/alarms?a=1"), received
 
 
 def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server.BaseHTTPRequestHandler], None]:
@@ -216,8 +216,8 @@ def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server
 
 
 def test_a_mail_has_readable_headers_and_body(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context)
-    with mailing(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
+    box = FakeMailServer(certificate.context)
+    with run_mail_server(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
         assert "accepted the e-mail" in mail.send(target, MESSAGE)
     (raw,) = box.mails
     read = message_from_bytes(raw, policy=email_policy)
@@ -233,12 +233,12 @@ def test_a_mail_has_readable_headers_and_body(certificate: Certificate) -> None:
 
 
 def test_an_untrusted_server_gets_no_password_and_its_fingerprint_is_reported(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context)
-    with mailing(box, user="u", password="geheim") as target, pytest.raises(DeliveryFailed) as refused:
+    box = FakeMailServer(certificate.context)
+    with run_mail_server(box, user="u", password="geheim") as target, pytest.raises(DeliveryFailed) as refused:
         mail.send(target, MESSAGE)
     assert certificate.fingerprint in refused.value.message
     with (
-        mailing(box, user="u", password="geheim", fingerprint="0" * 64) as target,
+        run_mail_server(box, user="u", password="geheim", fingerprint="0" * 64) as target,
         pytest.raises(DeliveryFailed, match="does not match"),
     ):
         mail.send(target, MESSAGE)
@@ -249,13 +249,13 @@ def test_an_untrusted_server_gets_no_password_and_its_fingerprint_is_reported(ce
 @pytest.mark.parametrize(
     ("box", "expected"),
     [
-        (Mailbox(starttls=False), "STARTTLS"),
-        (Mailbox(answers={"EHLO": "500 no", "HELO": "500 no"}), "500 no"),
-        (Mailbox(answers={"STARTTLS": "454 not now"}), "454 not now"),
+        (FakeMailServer(starttls=False), "STARTTLS"),
+        (FakeMailServer(answers={"EHLO": "500 no", "HELO": "500 no"}), "500 no"),
+        (FakeMailServer(answers={"STARTTLS": "454 not now"}), "454 not now"),
     ],
 )
-def test_a_server_without_starttls_gets_no_mail(box: Mailbox, expected: str) -> None:
-    with mailing(box) as target, pytest.raises(DeliveryFailed, match=expected):
+def test_a_server_without_starttls_gets_no_mail(box: FakeMailServer, expected: str) -> None:
+    with run_mail_server(box) as target, pytest.raises(DeliveryFailed, match=expected):
         mail.send(target, MESSAGE)
     assert not box.mails
 
@@ -272,7 +272,10 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, expected: str) -> 
     ],
 )
 def test_a_refusal_quotes_the_mail_servers_reply(answers: dict[str, str], expected: str) -> None:
-    with mailing(Mailbox(answers=answers), security="none") as target, pytest.raises(DeliveryFailed) as refused:
+    with (
+        run_mail_server(FakeMailServer(answers=answers), security="none") as target,
+        pytest.raises(DeliveryFailed) as refused,
+    ):
         mail.send(target, MESSAGE)
     assert expected in refused.value.message
     assert refused.value.message.isprintable()
@@ -280,9 +283,9 @@ def test_a_refusal_quotes_the_mail_servers_reply(answers: dict[str, str], expect
 
 
 def test_a_wrong_password_is_reported(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context, password=False)
+    box = FakeMailServer(certificate.context, password=False)
     with (
-        mailing(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
+        run_mail_server(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
         pytest.raises(DeliveryFailed, match="rejected the user name or password: 535 who are you"),
     ):
         mail.send(target, MESSAGE)
@@ -292,30 +295,30 @@ def test_a_wrong_password_is_reported(certificate: Certificate) -> None:
     ("answers", "password", "expected"),
     [({"AUTH": "334 abcde"}, "x", "valid SMTP"), ({}, "schlüssel", "ASCII")],
 )
-def test_an_impossible_login_is_reported(answers: dict[str, str], password: str, expected: str) -> None:
-    box = Mailbox(answers=answers)
+def test_an_unsupported_smtp_login_is_reported(answers: dict[str, str], password: str, expected: str) -> None:
+    box = FakeMailServer(answers=answers)
     with (
-        mailing(box, security="none", user="u", password=password) as target,
+        run_mail_server(box, security="none", user="u", password=password) as target,
         pytest.raises(DeliveryFailed, match=expected),
     ):
         mail.send(target, MESSAGE)
 
 
 def test_an_accepted_mail_counts_as_delivered_even_if_quit_fails() -> None:
-    """Else it would be sent again and again."""
-    box = Mailbox(answers={"QUIT": "500 stay"})
-    with mailing(box, security="none") as target:
+    """Otherwise the mail would be resent endlessly."""
+    box = FakeMailServer(answers={"QUIT": "500 stay"})
+    with run_mail_server(box, security="none") as target:
         assert "accepted the e-mail" in mail.send(target, MESSAGE)
     assert len(box.mails) == 1
 
 
-def outcome(target: Target) -> dict[str, Any]:
+def run_sender(target: Target) -> dict[str, Any]:
     return process.answer({"target": target.as_dict(), "message": MESSAGE.as_dict()})
 
 
 def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
-    box = Mailbox(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
-    with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
+    box = FakeMailServer(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
+    with run_mail_server(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
         arrived, answer = sending.wait()
     assert arrived
@@ -333,21 +336,21 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
 ) -> None:
     def send(server: smtplib.SMTP, content: str | bytes) -> None:
         smtplib.SMTP.send(server, content)
-        if isinstance(content, bytes) and not last:  # only the answer that never comes is not waited for
+        if isinstance(content, bytes) and not last:  # shorten the timeout only for the reply that never comes
             monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
 
     monkeypatch.setattr(mail._SMTP, "send", send)
     monkeypatch.setattr(mail, "_has_unacknowledged_data", lambda _: not arrived)
-    with mailing(Mailbox(answers={".": last}), security="none") as target:
-        result = outcome(target)
+    with run_mail_server(FakeMailServer(answers={".": last}), security="none") as target:
+        result = run_sender(target)
     assert result["ok"] is arrived
     assert ("did not confirm" in result.get("flaw", "")) is arrived
 
 
 def test_a_disconnect_after_the_data_counts_as_delivered_over_tls_too(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context, answers={".": "hang up"})
-    with mailing(box, fingerprint=certificate.fingerprint) as target:
-        assert "did not confirm" in outcome(target)["flaw"]
+    box = FakeMailServer(certificate.context, answers={".": "hang up"})
+    with run_mail_server(box, fingerprint=certificate.fingerprint) as target:
+        assert "did not confirm" in run_sender(target)["flaw"]
         assert len(box.mails) == 1
 
 
@@ -367,14 +370,14 @@ def test_a_missing_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyP
 def test_an_accepted_message_counts_as_delivered_despite_the_total_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
     monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
-    with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
-        assert outcome(target)["ok"]
-        assert outcome(hook)["ok"]
+    with run_mail_server(FakeMailServer(), security="none") as target, run_webhook_server(reply(200)) as (hook, _):
+        assert run_sender(target)["ok"]
+        assert run_sender(hook)["ok"]
 
 
 def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
-    box = Mailbox()
-    with mailing(box, security="none") as target:
+    box = FakeMailServer()
+    with run_mail_server(box, security="none") as target:
         mail.send(target, replace(MESSAGE, news=(replace(DEAD, text="."),)))
     assert b"\r\n..\r\nWhat to do" in box.mails[0]
 
@@ -393,9 +396,9 @@ def test_a_malformed_notice_id_does_not_prevent_the_mail() -> None:
 
 
 def test_a_webhook_gets_signed_json() -> None:
-    with hooked(reply(202, b"thank you")) as (target, got):
+    with run_webhook_server(reply(202, b"thank you")) as (target, received):
         assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 202 Accepted: thank you"
-    ((path, headers, body),) = got
+    ((path, headers, body),) = received
     signed = headers["X-HSMX-Timestamp"].encode() + b"." + body
     assert headers["X-HSMX-Signature"] == "sha256=" + hmac.new(b"key", signed, hashlib.sha256).hexdigest()
     payload = json.loads(body)
@@ -408,44 +411,51 @@ def test_a_webhook_gets_signed_json() -> None:
     ]
 
 
-def test_a_success_with_a_broken_body_is_a_success() -> None:
-    with hooked(reply(200, b"no chunk", **{"Transfer-Encoding": "chunked"})) as (target, _):
+def test_a_successful_http_status_counts_as_delivered_despite_a_broken_body() -> None:
+    with run_webhook_server(reply(200, b"no chunk", **{"Transfer-Encoding": "chunked"})) as (target, _):
         assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 200 OK"
 
 
 @pytest.mark.parametrize("quoted", ["Cannot POST /in/Zx81-long-token?k=Qq72", "x" * 190 + " Zx81-long-token", "k=Qq72"])
-def test_a_reply_does_not_repeat_the_token(quoted: str) -> None:
-    with hooked(reply(404, quoted.encode())) as (target, _), pytest.raises(DeliveryFailed, match="404") as refused:
+def test_the_token_is_redacted_from_a_servers_reply(quoted: str) -> None:
+    with (
+        run_webhook_server(reply(404, quoted.encode())) as (target, _),
+        pytest.raises(DeliveryFailed, match="404") as refused,
+    ):
         address = target.address.replace("alarms?a=1", "in/Zx81-long-token?k=Qq72")
         webhook.send(replace(target, address=address), MESSAGE)
     assert "[redact" in refused.value.message
     assert not any(part in refused.value.message for part in ("Zx81", "Qq72"))
 
 
-def test_a_reply_does_not_repeat_the_password() -> None:
-    box = Mailbox(answers={"AUTH": "535 bad: geheim Z2VoZWlt AHUAZ2VoZWlt"})  # plain, and as LOGIN and PLAIN send it
-    with mailing(box, security="none", user="u", password="geheim") as target:
-        assert "535 bad: [redacted] [redacted] [redacted] " in outcome(target)["answer"]
+def test_the_password_is_redacted_from_a_servers_reply() -> None:
+    # The password in clear, and encoded as for AUTH LOGIN and AUTH PLAIN.
+    box = FakeMailServer(answers={"AUTH": "535 bad: geheim Z2VoZWlt AHUAZ2VoZWlt"})
+    with run_mail_server(box, security="none", user="u", password="geheim") as target:
+        assert "535 bad: [redacted] [redacted] [redacted] " in run_sender(target)["answer"]
 
 
 def test_redirects_are_not_followed() -> None:
     with (
-        hooked(reply(200)) as (elsewhere, got),
-        hooked(reply(302, Location=elsewhere.address)) as (target, _),
+        run_webhook_server(reply(200)) as (elsewhere, received),
+        run_webhook_server(reply(302, Location=elsewhere.address)) as (target, _),
         pytest.raises(DeliveryFailed) as refused,
     ):
         webhook.send(target, MESSAGE)
-    assert got == []
+    assert received == []
     assert "Redirects are not followed" in refused.value.message
 
 
 def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
-    with hooked(reply(200)) as (proxy, seen), hooked(reply(204)) as (target, got):
+    with (
+        run_webhook_server(reply(200)) as (proxy, proxy_requests),
+        run_webhook_server(reply(204)) as (target, received),
+    ):
         for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
             monkeypatch.setenv(name, proxy.address)
         webhook.send(target, MESSAGE)
-    assert len(got) == 1
-    assert seen == []
+    assert len(received) == 1
+    assert proxy_requests == []
 
 
 @pytest.mark.parametrize(
@@ -460,7 +470,7 @@ def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch
     ],
 )
 def test_a_webhook_failure_is_reported_briefly(answer: Any, expected: str) -> None:
-    with hooked(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
+    with run_webhook_server(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
         webhook.send(target, MESSAGE)
     assert expected in refused.value.message
     assert refused.value.message.isprintable()
@@ -468,14 +478,14 @@ def test_a_webhook_failure_is_reported_briefly(answer: Any, expected: str) -> No
 
 
 def test_https_trusts_only_the_pinned_certificate(certificate: Certificate) -> None:
-    with hooked(reply(200), certificate.context) as (target, got):
+    with run_webhook_server(reply(200), certificate.context) as (target, received):
         with pytest.raises(DeliveryFailed, match=certificate.fingerprint):
             webhook.send(target, MESSAGE)
         with pytest.raises(DeliveryFailed, match="does not match"):
             webhook.send(replace(target, fingerprint="1" * 64), MESSAGE)
-        assert got == []
+        assert received == []
         webhook.send(replace(target, fingerprint=certificate.fingerprint), MESSAGE)
-        assert len(got) == 1
+        assert len(received) == 1
 
 
 def test_a_refused_connection_is_reported() -> None:
@@ -495,13 +505,13 @@ def test_a_refused_connection_is_reported() -> None:
 
 @pytest.mark.parametrize("transport", ["udp", "unix"])
 def test_each_notice_is_one_syslog_datagram(transport: str, tmp_path: Path) -> None:
-    with socket.socket(socket.AF_INET if transport == "udp" else socket.AF_UNIX, socket.SOCK_DGRAM) as there:
-        there.bind(("127.0.0.1", 0) if transport == "udp" else str(tmp_path / "log"))
-        where = f"udp://127.0.0.1:{there.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
+    with socket.socket(socket.AF_INET if transport == "udp" else socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(("127.0.0.1", 0) if transport == "udp" else str(tmp_path / "log"))
+        where = f"udp://127.0.0.1:{listener.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
         syslog.send(replace(LOG, address=where), MESSAGE)
-        there.settimeout(5)
-        first = there.recv(4096)
-        second = there.recv(4096)
+        listener.settimeout(5)
+        first = listener.recv(4096)
+        second = listener.recv(4096)
     assert first.startswith(b"<26>1 2030-01-02T03:04:05.000+00:00 gateway-a hsmx-cluster ")
     assert first.endswith(" peer - \ufeffALARM: gateway-a: gateway-b is not heard. Äh. Check it.".encode())
     assert second.startswith(b"<30>1 ")
@@ -509,16 +519,16 @@ def test_each_notice_is_one_syslog_datagram(transport: str, tmp_path: Path) -> N
 
 
 def test_the_local_log_gets_the_format_of_libc_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as there:
+    with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         patch.setenv("TZ", "XYZ-2")  # two hours east of Greenwich
         time.tzset()
-        there.bind(str(tmp_path / "journal"))
-        (tmp_path / "log").symlink_to(tmp_path / "journal")  # as systemd has it
+        listener.bind(str(tmp_path / "journal"))
+        (tmp_path / "log").symlink_to(tmp_path / "journal")  # under systemd, /dev/log is a symlink
         patch.setattr(syslog, "LOCAL_LOG", str(tmp_path / "log"))
         syslog.send(replace(LOG, address=f"unix:{tmp_path}/log"), MESSAGE)
-        there.settimeout(5)
-        first = there.recv(4096)
-        second = there.recv(4096)
+        listener.settimeout(5)
+        first = listener.recv(4096)
+        second = listener.recv(4096)
     time.tzset()
     process = f"hsmx-cluster[{os.getpid()}]: "
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
@@ -528,16 +538,16 @@ def test_the_local_log_gets_the_format_of_libc_syslog(tmp_path: Path, monkeypatc
 
 
 def test_syslog_over_tcp_uses_octet_counting() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as there:
-        syslog.send(replace(LOG, address=f"tcp://127.0.0.1:{there.getsockname()[1]}"), MESSAGE)
-        with there.accept()[0] as connection:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        syslog.send(replace(LOG, address=f"tcp://127.0.0.1:{listener.getsockname()[1]}"), MESSAGE)
+        with listener.accept()[0] as connection:
             data = b"".join(iter(lambda: connection.recv(65536), b""))
     size, _, rest = data.partition(b" ")
     assert rest[: int(size)].endswith(b"Check it.")
     assert rest[int(size) :].partition(b" ")[2].startswith(b"<30>1 ")
 
 
-def test_a_line_of_syslog_is_one_line_and_short() -> None:
+def test_a_syslog_message_is_one_line_of_limited_length() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
     line = syslog.format_rfc5424(odd, odd.gateway)
     text = line.decode()
@@ -546,13 +556,13 @@ def test_a_line_of_syslog_is_one_line_and_short() -> None:
     assert text.count(" -_b_c g_te_way hsmx-cluster ") == 1
 
 
-# The process
+# The sender process
 
 
 def test_the_sender_process_delivers_and_reports_the_result() -> None:
-    with hooked(reply(200)) as (target, got):
+    with run_webhook_server(reply(200)) as (target, received):
         assert SenderProcess(target, MESSAGE).wait() == (True, "127.0.0.1 answered 200 OK")
-        assert len(got) == 1
+        assert len(received) == 1
     arrived, answer = SenderProcess(target, MESSAGE).wait()
     assert not arrived
     assert "refuses the connection" in answer

@@ -38,7 +38,7 @@ IN_GERMAN = "100% {DNS} schlägt fehl: die Platte ist voll"
 
 
 @pytest.fixture(autouse=True)
-def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def german_locale(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     known = {"de": {key: (text,) for key, text in GERMAN.items()}}
     monkeypatch.setattr(catalog, "messages", lambda language: known.get(language, {}))
     with monkeypatch.context() as zone:
@@ -48,17 +48,17 @@ def in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     time.tzset()
 
 
-def in_sender(*news: Notice) -> Message:
+def round_trip_message(*news: Notice) -> Message:
     """Return a message as the sending process reads it."""
     return Message.from_dict(json.loads(json.dumps(Message("gateway-a", "c", AT, news, language="de").as_dict())))
 
 
 def body(*news: Notice) -> str:
-    return str(mail.build_mail(MAIL, in_sender(*news)).get_content())
+    return str(mail.build_mail(MAIL, round_trip_message(*news)).get_content())
 
 
 def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
-    written = mail.build_mail(MAIL, in_sender(ALARM))
+    written = mail.build_mail(MAIL, round_trip_message(ALARM))
     assert written["Subject"] == f"[gateway-a] ALARM: {IN_GERMAN}"
     assert written["Content-Language"] == "de"
     assert written.get_content().splitlines()[:3] == [
@@ -70,7 +70,7 @@ def test_an_e_mail_is_translated_and_names_its_time_zone() -> None:
 
 
 def test_syslog_and_webhooks_stay_english() -> None:
-    message = in_sender(replace(ALARM, kind="reminder", user="anna"))
+    message = round_trip_message(replace(ALARM, kind="reminder", user="anna"))
     assert (
         syslog.format_rfc5424(message.news[0], "a").decode().endswith(f"STILL: gateway-a: {TEXT} Free some disk space.")
     )

@@ -33,7 +33,7 @@ class Clock:
 
 @dataclass
 class FakeTarget:
-    """Notes what was sent, by which gateway."""
+    """Records which gateway has sent which message."""
 
     got: list[str] = field(default_factory=list)
     refuses: str = ""
@@ -70,7 +70,7 @@ class FakeSender:
 
 @dataclass
 class Pair:
-    """Both notifiers, with alarms that the tests set and time that they let pass."""
+    """The notification managers of both gateways, with simulated alarms and time."""
 
     world: World
     clock: Clock
@@ -100,7 +100,7 @@ class Pair:
         return status
 
     def run(self, seconds: float) -> list[str]:
-        """Let time pass; return what was sent meanwhile."""
+        """Advance the clock; return the messages sent meanwhile."""
         before = len(self.post.got)
         end = self.clock.now + seconds
         while self.clock.now < end:
@@ -134,7 +134,8 @@ def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: Wo
         assert "https://x.example/" in serialized
         assert "geheim" not in serialized
     current = world.b.service.settings()
-    world.b.service.propose(current["settings"], current["revision"])  # as a page does that has no password to give
+    # Resubmit the settings without the password, as a form does.
+    world.b.service.propose(current["settings"], current["revision"])
     assert pair.notifiers["A"].targets() == {"noc": TARGET}
 
 
@@ -148,7 +149,7 @@ def test_the_active_gateway_notifies_for_both(pair: Pair) -> None:
 def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync"], "B": ["path_sync", "carrier_lan0"]}
     assert len(pair.run(60)) == 2
-    pair.run(40)  # the passive gateway learns what was told
+    pair.run(40)  # the passive gateway receives the notification history
     pair.world.a.service.failover()
     pair.world.b.store.record("active", "info", "Became active in term 2: a request")
     assert pair.run(120) == ["B: event active"]
@@ -210,7 +211,7 @@ def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
 
 
-def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> None:
+def test_an_unreachable_target_raises_an_alarm(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
     pair.run(300)
@@ -227,28 +228,28 @@ def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> Non
     assert "A: raised disk" in pair.run(10), "it is reachable again, so nothing waits any longer"
 
 
-def mail_to(pair: Pair, *recipients: str) -> None:
+def set_mail_recipients(pair: Pair, *recipients: str) -> None:
     target = Target("night", "mail", "mail.example", sender="gateway@x.org", recipients=recipients)
     current = pair.world.a.service.settings()
     pair.world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
 def test_a_refused_recipient_is_an_alarm_until_corrected_and_causes_no_duplicate(pair: Pair) -> None:
-    mail_to(pair, "a@x.org", "b@x.org")
+    set_mail_recipients(pair, "a@x.org", "b@x.org")
     pair.post.warning = "b@x.org is unknown."
     pair.alarms["A"] = ["disk"]
     assert pair.run(90) == ["A: raised disk"]
     (alarm,) = pair.notifiers["A"].alarms()
     assert "b@x.org is unknown." in alarm[2]
     assert not pair.world.a.service.notify_test("night")["delivered"]
-    mail_to(pair, "a@x.org")
+    set_mail_recipients(pair, "a@x.org")
     assert pair.run(6) == []
     assert not pair.notifiers["A"].alarms()
 
 
 @pytest.mark.parametrize("for_ever", [False, True])
 def test_a_deferred_recipient_is_retried_alone_even_after_a_restart(pair: Pair, for_ever: bool) -> None:
-    mail_to(pair, "a@x.org", "b@x.org")
+    set_mail_recipients(pair, "a@x.org", "b@x.org")
     pair.post.deferred_recipients = ("b@x.org",)
     pair.alarms["A"] = ["disk"]
     pair.run(12)
@@ -347,7 +348,7 @@ def test_only_events_that_no_alarm_covers_are_notified() -> None:
     ]
 
 
-def test_not_ready_is_an_alarm_unless_another_alarm_explains_it() -> None:
+def test_a_cluster_not_ready_for_failover_raises_an_alarm_unless_another_explains_it() -> None:
     status: dict[str, Any] = {
         "node": {"role": "active", "maintenance_left_s": None},
         "peer": {"maintenance": False},
@@ -380,7 +381,7 @@ def test_the_summary_matches_the_status_without_reading_the_store(
     assert world.a.agent.get(NotifyManager)._get_summary == world.a.agent.status.get_summary
 
 
-def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> None:
+def test_message_parts_delivered_before_a_failure_are_not_resent(pair: Pair) -> None:
     def send_first(_target: Target, message: Message) -> FakeSender:
         arrived.append(message.news[0].key)
         return FakeSender(message, "429", "", (), (message.news[0].id,))
@@ -393,13 +394,13 @@ def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> Non
     assert pair.notifiers["A"].alarms() == []
 
 
-def test_the_link_is_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
+def test_the_status_page_link_uses_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
     notifier = pair.notifiers["A"]
     assert notifier._build_message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
     notifier._config = replace(notifier._config, https="127.0.0.1:8443", peer_path="/ha/peer")
     assert notifier._build_message((), "").link == f"https://{LAN_ADDRESS}:8443/ha/"
 
 
-def test_the_status_has_a_target_before_the_job_has_seen_it(pair: Pair) -> None:
+def test_a_new_target_is_in_the_status_before_the_first_poll(pair: Pair) -> None:
     pair.notifiers["A"]._state_file.targets.clear()
     assert [row["name"] for row in pair.notifiers["A"].get_status()] == ["noc"]

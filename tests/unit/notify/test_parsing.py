@@ -35,7 +35,7 @@ TWO = ["night@example.com", "it@example.com"]
         "Night Desk [mailto:night@example.com]; it@example.com<mailto:it@example.com>",
     ],
 )
-def test_recipients_are_read_as_mail_programs_write_them(typed: Any) -> None:
+def test_recipients_are_parsed_in_the_formats_of_mail_clients(typed: Any) -> None:
     assert normalise_target({"recipients": typed}) == {"recipients": TWO}
 
 
@@ -68,22 +68,23 @@ def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
         ("webhook", "https://x.example/Hotel#Slack", "https://x.example/Hotel#slack"),
         ("mail", "smtp://mail.example.com:587/", "mail.example.com:587"),
         ("mail", "mail.example.com, port 587", "mail.example.com:587"),
-        ("mail", "smtps://mail.example.com", "smtps://mail.example.com"),  # the encryption is another
+        # The scheme conflicts with the target's encryption setting.
+        ("mail", "smtps://mail.example.com", "smtps://mail.example.com"),
         ("webhook", "<https://x.example/a?b=1>\u200b", "https://x.example/a?b=1"),
         ("webhook", "ntfy.sh/hotel", "https://ntfy.sh/hotel"),
     ],
 )
-def test_a_server_is_read_as_people_write_it(kind: str, typed: str, stored: str) -> None:
+def test_common_spellings_of_a_server_address_are_normalised(kind: str, typed: str, stored: str) -> None:
     assert normalise_target({"kind": kind, "address": typed})["address"] == stored
 
 
-def test_a_choice_may_have_capitals() -> None:
+def test_option_values_are_case_insensitive() -> None:
     typed = {"kind": "Mail", "security": "STARTTLS", "least": "Critical "}
     assert normalise_target(typed) == {"kind": "mail", "security": "starttls", "least": "critical"}
 
 
 @pytest.mark.parametrize("address", ["htps://x.example/s3cret", "https://x.example/s3cret#x", "https://u:s3cret@x/"])
-def test_a_refused_url_is_not_quoted(address: str) -> None:
+def test_the_error_for_an_invalid_url_does_not_quote_it(address: str) -> None:
     [finding] = notify.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
     assert "s3cret" not in str(finding.as_dict())
 
@@ -94,7 +95,7 @@ def test_sender_and_fingerprint_may_be_pasted() -> None:
 
 
 @pytest.mark.parametrize("target", [MAIL, HOOK, LOG, replace(LOG, address="unix:/run/my log")])
-def test_a_stored_target_is_not_changed(target: Target) -> None:
+def test_normalising_a_stored_target_changes_nothing(target: Target) -> None:
     assert normalise_target(target.as_dict()) == target.as_dict()
 
 
@@ -113,7 +114,7 @@ def test_a_stored_target_is_not_changed(target: Target) -> None:
         {"address": "192.0.2.010"},
     ],
 )
-def test_a_typing_error_is_refused_only_while_it_is_new(changes: dict[str, Any]) -> None:
+def test_a_malformed_address_is_refused_unless_it_is_already_stored(changes: dict[str, Any]) -> None:
     settings = replace(GOOD, notify=(replace(MAIL, **changes),))
     assert [finding.field for finding in notify.check_new(settings, GOOD)] == [f"notify.0.{key}" for key in changes]
     assert notify.check(settings) + notify.check_new(settings, settings) == []
@@ -124,13 +125,13 @@ def save(world: World, target: Target) -> None:
     world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
-def test_the_agent_refuses_a_new_typing_error(world: World) -> None:
+def test_the_agent_refuses_a_new_malformed_address(world: World) -> None:
     with pytest.raises(ChecksFailed, match="not a valid e-mail address"):
         save(world, replace(MAIL, recipients=("night@example..com",)))
 
 
 @pytest.mark.parametrize("address", [f"https://x.example/{'s' * 1900}", "https://x.example/hotel#ntfy"])
-def test_a_url_that_an_older_peer_cannot_read_waits_for_its_upgrade(
+def test_a_url_that_an_older_peer_cannot_read_is_refused_until_its_upgrade(
     world: World, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
     target = replace(HOOK, address=address)
@@ -139,7 +140,7 @@ def test_a_url_that_an_older_peer_cannot_read_waits_for_its_upgrade(
         save(world, HOOK)
         with pytest.raises(ChecksFailed, match=f"B has an older version that cannot read the URL of {HOOK.name}"):
             save(world, target)
-    world.a.service.peer_ports()  # each message tells the peer's protocol
+    world.a.service.peer_ports()  # any request updates the peer's known protocol version
     save(world, target)
     revision_state = world.b.store.revision_state()
     assert revision_state is not None

@@ -33,7 +33,7 @@ DEAD = alarm("peer@a", "peer", "gateway-a", "critical", "gateway-b is not heard.
 
 @dataclass
 class SimulatedTarget:
-    """A target that takes what is due, and the clock."""
+    """A target with a simulated clock, which receives the due notices."""
 
     state: TargetState = field(default_factory=TargetState)
     now: float = 1000.0
@@ -41,7 +41,7 @@ class SimulatedTarget:
     answers: bool = True
 
     def run(self, seconds: float, *alarms: Notice, limits: Limits = LIMITS, **options: object) -> list[list[str]]:
-        """Let time pass with these alarms; return the messages that came meanwhile, as kind and key."""
+        """Advance the clock with these alarms raised; return the delivered notices as kind and key."""
         before = len(self.got)
         end = self.now + seconds
         step = max(1.0, seconds / 2000)
@@ -58,7 +58,7 @@ class SimulatedTarget:
         return self.got[before:]
 
 
-def through_json(hint: object, value: object) -> Any:
+def round_trip_json(hint: object, value: object) -> Any:
     return read(hint, json.loads(json.dumps(write(value))))
 
 
@@ -176,7 +176,7 @@ def test_the_queue_is_bounded_and_keeps_the_most_severe(target: SimulatedTarget)
 
 def test_no_alarm_is_cleared_during_the_startup_grace(target: SimulatedTarget) -> None:
     target.run(60, DISK)
-    stored = through_json(StoredTarget, target.state.to_stored(target.now))
+    stored = round_trip_json(StoredTarget, target.state.to_stored(target.now))
     restarted = SimulatedTarget(TargetState.from_stored(stored, 5.0, 100.0), now=5.0)
     assert restarted.run(40, grace=True) == []
     assert restarted.run(40, DISK) == [], "it was told before the start"
@@ -186,7 +186,7 @@ def test_no_alarm_is_cleared_during_the_startup_grace(target: SimulatedTarget) -
 def test_queued_notices_are_sent_after_a_restart(target: SimulatedTarget) -> None:
     target.answers = False
     target.run(60, DEAD)
-    stored = through_json(StoredTarget, target.state.to_stored(target.now))
+    stored = round_trip_json(StoredTarget, target.state.to_stored(target.now))
     assert SimulatedTarget(TargetState.from_stored(stored, 0.0, 9.0), now=0.0).run(60, DEAD, grace=True) == [
         ["raised peer"]
     ]
@@ -199,12 +199,12 @@ def test_alarms_of_a_silent_or_departed_gateway_get_no_all_clear(target: Simulat
     assert target.run(600) == []
 
 
-def test_an_adopted_history_prevents_duplicates(target: SimulatedTarget) -> None:
+def test_the_history_from_the_peer_prevents_duplicate_notifications(target: SimulatedTarget) -> None:
     target.run(60, DISK, PATH)
     target.answers = False
-    target.run(10, DISK, PATH, DEAD)  # this did not reach anybody any more
+    target.run(10, DISK, PATH, DEAD)  # this notice is not delivered before the restart
     successor = SimulatedTarget(now=50.0)
-    successor.state.adopt(through_json(list[HistoryEntry], target.state.export_history(target.now)), successor.now)
+    successor.state.adopt(round_trip_json(list[HistoryEntry], target.state.export_history(target.now)), successor.now)
     assert successor.run(60, DISK, PATH, DEAD) == [["raised peer"]]
     assert successor.run(60, DEAD) == [["over disk", "over path_sync"]]
 
@@ -214,7 +214,7 @@ def test_only_events_and_cleared_alarms_are_forwarded(target: SimulatedTarget) -
     target.run(60, DISK, PATH)
     target.state.add_events([Notice("event", "e1", "passive", "a", "warning", "x").named()], target.now, LIMITS)
     target.run(1, DISK)
-    forwarded = target.state.notices_to_forward()
+    forwarded = target.state.list_notices_to_forward()
     assert [f"{notice.kind} {notice.key}" for notice in forwarded] == ["passed path_sync", "event passive"]
     target.state.drop_forwarded({notice.id for notice in forwarded})
     assert target.state.waiting == []

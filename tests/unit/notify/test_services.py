@@ -22,7 +22,7 @@ from flask_hsmx_cluster.notify.delivery import ContentRefused, PartlyDelivered
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.sender import SenderProcess
 
-from .test_delivery import AT, DEAD, HOOK, MAIL, Mailbox, mailing, serving
+from .test_delivery import AT, DEAD, HOOK, MAIL, FakeMailServer, run_mail_server, run_server
 
 LINK = "https://10.0.0.100/network/cluster/"
 WARNINGS = tuple(
@@ -38,14 +38,14 @@ HANG_UP = 0
 
 
 @pytest.fixture(autouse=True)
-def no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+def no_part_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(splitting, "PART_INTERVAL_S", 0.0)
     monkeypatch.setattr(socket, "gethostname", lambda: "gateway-a")
 
 
 @dataclass
 class Receiver:
-    """A webhook's server. ``judge`` returns the status for a body."""
+    """A fake webhook server. ``judge`` returns the HTTP status for a request body."""
 
     judge: Callable[[bytes], int]
     accepted: list[bytes] = field(default_factory=list)
@@ -55,7 +55,7 @@ class Receiver:
         return [notice for body in self.accepted for notice in json.loads(body)["news"]]
 
     @contextmanager
-    def listening(self, fragment: str = "") -> Iterator[Target]:
+    def listen(self, fragment: str = "") -> Iterator[Target]:
         receiver = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -71,7 +71,7 @@ class Receiver:
 
             def log_message(self, *_: Any) -> None: ...
 
-        with serving(http.server.HTTPServer(("127.0.0.1", 0), Handler)) as port:
+        with run_server(http.server.HTTPServer(("127.0.0.1", 0), Handler)) as port:
             yield replace(HOOK, address=f"http://127.0.0.1:{port}/in?a=1{fragment}")
 
 
@@ -82,40 +82,45 @@ def send(target: Target, message: Message) -> dict[str, Any]:
 # Chat services
 
 
-def slack(body: bytes) -> bool:
+def is_valid_for_slack(body: bytes) -> bool:
     return 0 < len(json.loads(body)["text"]) <= 4000
 
 
-def discord(body: bytes) -> bool:
+def is_valid_for_discord(body: bytes) -> bool:
     return 0 < len(json.loads(body)["content"].encode("utf-16-le")) // 2 <= 2000
 
 
-def google_chat(body: bytes) -> bool:
+def is_valid_for_google_chat(body: bytes) -> bool:
     return json.loads(body).keys() == {"text"} and len(body) <= 32_000
 
 
-def teams(body: bytes) -> bool:
+def is_valid_for_teams(body: bytes) -> bool:
     content = json.loads(body)
     [attachment] = content["attachments"]
     kinds = content["type"], attachment["contentType"], attachment["content"]["type"]
     return kinds == ("message", "application/vnd.microsoft.card.adaptive", "AdaptiveCard") and len(body) <= 28_000
 
 
-def ntfy(body: bytes) -> bool:
+def is_valid_for_ntfy(body: bytes) -> bool:
     return body.startswith(b"ALARM") and len(body) < 4096
 
 
-@pytest.mark.parametrize("accepts", [slack, discord, google_chat, teams, ntfy])
-def test_a_service_accepts_every_part_of_a_storm(accepts: Callable[[bytes], bool]) -> None:
+@pytest.mark.parametrize(
+    "accepts",
+    [is_valid_for_slack, is_valid_for_discord, is_valid_for_google_chat, is_valid_for_teams, is_valid_for_ntfy],
+)
+def test_each_chat_service_accepts_every_message_of_an_alarm_storm(accepts: Callable[[bytes], bool]) -> None:
     receiver = Receiver(lambda body: 200 if accepts(body) else 400)
-    with receiver.listening(f"#{accepts.__name__.replace('_', '-')}") as target:
+    with receiver.listen(f"#{accepts.__name__.removeprefix('is_valid_for_').replace('_', '-')}") as target:
         assert send(target, STORM)["ok"]
     texts = [body.decode() for body in receiver.accepted]
     assert len(texts) == len(receiver.requests)
     assert [sum(notice.text in text for text in texts) for notice in STORM.news] == [1] * len(STORM.news)
     assert DEAD.text in texts[0], "the critical alarm goes first"
     assert all(LINK in text for text in texts)
-    assert {path for path, _ in receiver.requests} == {"/in?a=1&wait=true" if accepts is discord else "/in?a=1"}
+    assert {path for path, _ in receiver.requests} == {
+        "/in?a=1&wait=true" if accepts is is_valid_for_discord else "/in?a=1"
+    }
 
 
 @pytest.mark.parametrize(
@@ -136,8 +141,8 @@ def test_a_service_accepts_every_part_of_a_storm(accepts: Callable[[bytes], bool
         ("https://monitor.example.com/alarms", "json"),
     ],
 )
-def test_the_url_decides_the_format(url: str, name: str) -> None:
-    assert config.webhook_format(urlsplit(url)) == name
+def test_the_webhook_format_is_detected_from_the_url(url: str, name: str) -> None:
+    assert config.detect_webhook_format(urlsplit(url)) == name
 
 
 @pytest.mark.parametrize(
@@ -146,7 +151,7 @@ def test_the_url_decides_the_format(url: str, name: str) -> None:
 )
 def test_an_alarm_text_cannot_mention_chat_users(name: str, harmless: bytes) -> None:
     receiver = Receiver(lambda _: 200)
-    with receiver.listening(f"#{name}") as target:
+    with receiver.listen(f"#{name}") as target:
         send(target, replace(SINGLE, news=(replace(DEAD, text="<!channel> <users/all> @everyone"),)))
     assert harmless in receiver.accepted[0]
 
@@ -154,20 +159,20 @@ def test_an_alarm_text_cannot_mention_chat_users(name: str, harmless: bytes) -> 
 @pytest.mark.parametrize(("password", "authorization"), [("tk_abc", "Bearer tk_abc"), ("signing key", None)])
 def test_ntfy_gets_title_priority_and_only_its_own_token(password: str, authorization: str | None) -> None:
     receiver = Receiver(lambda _: 200)
-    with receiver.listening("#ntfy") as target:
+    with receiver.listen("#ntfy") as target:
         send(replace(target, password=password), SINGLE)
     [(_, headers)] = receiver.requests
     assert str(make_header(decode_header(headers["Title"]))) == f"[gateway-a] ALARM: {DEAD.text}"
     assert (headers["Priority"], headers["Click"], headers.get("Authorization")) == ("5", LINK, authorization)
 
 
-# Limits that nobody has told us
+# Undocumented limits of receivers
 
 
 @pytest.mark.parametrize("status", [400, 413, 422, 451, 500, 502, HANG_UP])
-def test_every_notice_passes_a_size_limit_whole_and_once(status: int) -> None:
+def test_splitting_for_a_size_limit_delivers_every_notice_complete_and_once(status: int) -> None:
     receiver = Receiver(lambda body: 200 if len(body) < 30_000 else status)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         assert send(target, STORM)["ok"]
     assert sorted(notice["text"] for notice in receiver.notices()) == sorted(notice.text for notice in STORM.news)
     assert sum(json.loads(body)["dropped"] for body in receiver.accepted) == 3
@@ -176,14 +181,14 @@ def test_every_notice_passes_a_size_limit_whole_and_once(status: int) -> None:
 @pytest.mark.parametrize("status", [400, 500, HANG_UP])
 def test_a_notice_that_is_too_long_alone_is_shortened(status: int) -> None:
     receiver = Receiver(lambda body: 200 if len(json.loads(body)["text"]) <= 300 else status)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         assert send(target, replace(SINGLE, news=(WARNINGS[0], DEAD)))["ok"]
     assert [notice["text"] for notice in receiver.notices()] == [DEAD.text, WARNINGS[0].text[:159] + "…"]
 
 
-def test_a_text_that_a_filter_refuses_blocks_no_other() -> None:
+def test_a_notice_refused_by_a_content_filter_does_not_block_other_notices() -> None:
     receiver = Receiver(lambda body: 403 if b"not heard" in body else 200)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         assert send(target, replace(SINGLE, news=(DEAD, WARNINGS[0])))["ok"]
     assert [notice["text"] for notice in receiver.notices()] == ["peer: see the status page.", WARNINGS[0].text]
 
@@ -191,7 +196,7 @@ def test_a_text_that_a_filter_refuses_blocks_no_other() -> None:
 @pytest.mark.parametrize("status", [403, 409, 500])
 def test_a_notice_that_is_refused_in_every_form_blocks_no_other_and_is_reported(status: int) -> None:
     receiver = Receiver(lambda body: status if b'"key": "peer"' in body else 200)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         result = send(target, replace(SINGLE, news=(DEAD, WARNINGS[0])))
     arrived = [(notice["key"], notice["severity"]) for notice in receiver.notices()]
     assert arrived == [("notify_refused", "critical"), (WARNINGS[0].key, "warning")]
@@ -203,14 +208,14 @@ def test_a_notice_that_is_refused_in_every_form_blocks_no_other_and_is_reported(
 def test_a_receiver_outage_loses_no_alarm(errors: int) -> None:
     statuses = iter([500] * errors)
     receiver = Receiver(lambda _: next(statuses, 200))
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         assert "flaw" not in send(target, SINGLE)
     assert receiver.notices()[-1]["remedy"] == DEAD.remedy
 
 
-def test_a_refused_test_raises_no_alarm_at_the_receiver() -> None:
+def test_a_refused_test_message_is_not_replaced_by_a_generic_alarm() -> None:
     receiver = Receiver(lambda body: 422 if b'"state": "test"' in body else 200)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         assert not send(target, replace(SINGLE, news=(replace(DEAD, kind="test"),)))["ok"]
     assert receiver.accepted == []
 
@@ -218,7 +223,7 @@ def test_a_refused_test_raises_no_alarm_at_the_receiver() -> None:
 @pytest.mark.parametrize(("status", "requests"), [(400, 9), (500, 10), (401, 1), (404, 1), (429, 1), (503, 1)])
 def test_a_receiver_that_refuses_everything_is_not_flooded(status: int, requests: int) -> None:
     receiver = Receiver(lambda _: status)
-    with receiver.listening() as target:
+    with receiver.listen() as target:
         result = send(target, STORM)
     assert (result["ok"], result.get("sent"), len(receiver.requests)) == (False, None, requests)
 
@@ -226,21 +231,21 @@ def test_a_receiver_that_refuses_everything_is_not_flooded(status: int, requests
 @pytest.mark.slow
 def test_the_agent_learns_which_parts_arrived_before_a_failure() -> None:
     statuses = iter([413, 200, 429])
-    with Receiver(lambda _: next(statuses)).listening() as target:
+    with Receiver(lambda _: next(statuses)).listen() as target:
         sending = SenderProcess(target, replace(SINGLE, news=(WARNINGS[0], DEAD)))
         arrived, _answer = sending.wait()
     assert (arrived, sending.sent) == (False, (DEAD.id,))
 
 
 def test_an_all_clear_does_not_overtake_its_alarm() -> None:
-    def take(part: Message) -> str:
+    def accept_single_notice(part: Message) -> str:
         if len(part.news) > 1:
             raise ContentRefused("too long")
         order.append(part.news[0].id)
         raise PartlyDelivered("in part", deferred_recipients=["grey@example.com"])
 
     order: list[str] = []
-    delivery = splitting.Delivery(take)
+    delivery = splitting.Delivery(accept_single_notice)
     delivery.run(replace(SINGLE, news=(WARNINGS[0], replace(DEAD, kind="over", id="over"), DEAD)))
     assert order == ["over", DEAD.id, WARNINGS[0].id]
     assert delivery.deferred_recipients == ["grey@example.com"]
@@ -258,33 +263,33 @@ def test_an_all_clear_does_not_overtake_its_alarm() -> None:
         ("root@localhost", {"ehlo [127.0.0.1]": "421 4.7.0 Try again later"}, ["[127.0.0.1]", "gateway-a"]),
     ],
 )
-def test_the_greeting_is_the_senders_domain_or_else_the_own_address(
+def test_the_ehlo_name_is_the_senders_domain_or_else_the_local_address(
     sender: str, answers: dict[str, str], greetings: list[str]
 ) -> None:
-    box = Mailbox(answers=answers)
-    with mailing(box, security="none", sender=sender) as target:
+    box = FakeMailServer(answers=answers)
+    with run_mail_server(box, security="none", sender=sender) as target:
         assert send(target, SINGLE)["ok"]
     assert [line.split()[1] for line in box.words if line.startswith("ehlo")] == greetings
     assert len(box.mails) == 1
 
 
-def test_a_server_that_hangs_up_after_refusing_the_greeting_gets_the_next() -> None:
-    class Strict(socketserver.StreamRequestHandler):
+def test_the_next_ehlo_name_is_tried_after_the_server_refuses_and_hangs_up() -> None:
+    class StrictGreetingHandler(socketserver.StreamRequestHandler):
         def handle(self) -> None:
             self.wfile.write(b"220 relay\r\n")
             greetings.append(self.rfile.readline().split()[1].decode())
             self.wfile.write(b"501 5.5.4 Invalid argument, closing connection.\r\n")
 
     greetings: list[str] = []
-    with serving(socketserver.TCPServer(("127.0.0.1", 0), Strict)) as port:
+    with run_server(socketserver.TCPServer(("127.0.0.1", 0), StrictGreetingHandler)) as port:
         target = replace(MAIL, address=f"127.0.0.1:{port}", security="none", user="", sender="g@hotel.example")
         assert "501 5.5.4 Invalid argument" in send(target, SINGLE)["answer"]
     assert greetings == ["hotel.example", "[127.0.0.1]", "gateway-a"]
 
 
-def test_a_greeting_that_is_refused_at_the_recipient_is_named() -> None:
-    box = Mailbox(answers={"RCPT": "554 5.7.1 Helo command rejected"})
-    with mailing(box, security="none") as target:
+def test_an_ehlo_name_refused_at_rcpt_is_named_in_the_error() -> None:
+    box = FakeMailServer(answers={"RCPT": "554 5.7.1 Helo command rejected"})
+    with run_mail_server(box, security="none") as target:
         assert "a domain that this server knows" in send(target, SINGLE)["answer"]
     assert "ehlo [127.0.0.1]" in box.words
 
@@ -305,17 +310,17 @@ def test_a_greeting_that_is_refused_at_the_recipient_is_named() -> None:
     ],
 )
 def test_a_known_providers_refusal_gets_a_specific_remedy(answers: dict[str, str], remedy: str) -> None:
-    with mailing(Mailbox(answers=answers), security="none", user="u", password="right") as target:
+    with run_mail_server(FakeMailServer(answers=answers), security="none", user="u", password="right") as target:
         assert remedy in send(target, SINGLE)["answer"]
 
 
 def test_a_mail_that_is_too_large_is_split() -> None:
-    class Limited(dict[str, str]):
+    class SizeLimitedReplies(dict[str, str]):
         def get(self, key: str, default: Any = None) -> Any:
             return "552 5.3.4 too big" if len(box.mails[-1]) > 30_000 else default
 
-    box = Mailbox(answers=Limited())
-    with mailing(box, security="none") as target:
+    box = FakeMailServer(answers=SizeLimitedReplies())
+    with run_mail_server(box, security="none") as target:
         assert send(target, STORM)["ok"]
     assert sum(content.count(b"Key: ") for content in box.mails if len(content) <= 30_000) == len(STORM.news)
 

@@ -13,13 +13,15 @@ from ...support.waiting import within
 from ..gateways import World
 
 
-def _named(snapshot, name: str):
-    """Let a fake heartbeat name its gateway as the settings do."""
+def _add_node_name(snapshot, name: str):
+    """Wrap a fake heartbeat's snapshot so that it reports the given gateway name."""
     return lambda: (current := snapshot()) | {"node": current["node"] | {"name": name}}
 
 
 class Stage:
-    """:ivar mute: names of gateways that give guests no answer.
+    """Two simulated gateways on which rehearsals run.
+
+    :ivar mute: names of gateways that give guests no answer.
     :ivar go: the rehearsal waits after its first failover while this is cleared.
     :ivar now: the wall clock of both gateways, if set.
     """
@@ -54,16 +56,16 @@ class Stage:
             def now(cls, tz=None):
                 return stage.now or datetime.now(UTC)
 
-        def check_after_go(*arguments):
+        def check_when_released(*arguments):
             stage.go.wait()
             check_services(*arguments)
 
         for name, gateway in world.gateways.items():
-            monkeypatch.setattr(gateway.heartbeat, "snapshot", _named(gateway.heartbeat.snapshot, name))
+            monkeypatch.setattr(gateway.heartbeat, "snapshot", _add_node_name(gateway.heartbeat.snapshot, name))
         monkeypatch.setattr(local_gateway, "Prober", Prober)
         monkeypatch.setattr(local_gateway, "ports_now", list)
         monkeypatch.setattr(manager, "datetime", Clock)
-        monkeypatch.setattr(run.Run, "_check_services", check_after_go)
+        monkeypatch.setattr(run.Run, "_check_services", check_when_released)
         for name in (
             "PROBE_LEAD_S",
             "POLL_INTERVAL_S",
@@ -109,7 +111,7 @@ class Stage:
         return [alarm["text"] for alarm in self.service(name).status()["alarms"] if alarm["key"] == "rehearsal"]
 
     def change_status(self, name: str, **changes) -> None:
-        """Let the rehearsal see another status of a gateway."""
+        """Override fields of a gateway's status as the rehearsal reads it."""
         service = self.service(name)
         for part in (self.manager(name), self.manager(name)._local):
             part._get_status = lambda: {**service.status(), **changes}

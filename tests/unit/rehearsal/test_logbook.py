@@ -14,7 +14,7 @@ from .examples import sheet
 WINDOW = Window("tuesday", "04:00", "UTC", True, "anna", "2026-01-01T00:00:00+00:00")
 
 
-def test_two_copies_merge_alike_in_either_order():
+def test_merging_two_logbooks_gives_the_same_result_in_either_order():
     first = Book("c", WINDOW, 5, ("2026-05-26T04:00:00+00:00",), 0, (sheet(2, result="running", revision=2), sheet(1)))
     other = Book("c", None, 5, ("2026-06-02T04:00:00+00:00",), 1, (sheet(3), sheet(2)))
     merged = first.merged(other)
@@ -25,7 +25,7 @@ def test_two_copies_merge_alike_in_either_order():
     assert merged.sheets == (sheet(3), sheet(2), sheet(1))
 
 
-def test_only_the_newest_sheets_are_kept():
+def test_only_the_newest_rehearsal_results_are_kept():
     book = Book("c", sheets=tuple(map(sheet, range(MAX_SHEETS, 0, -1)))).merged(Book("c", sheets=(sheet(99),)))
     assert [sheets.number for sheets in book.sheets] == [99, *range(MAX_SHEETS, 1, -1)]
 
@@ -33,12 +33,12 @@ def test_only_the_newest_sheets_are_kept():
 def test_a_failure_is_an_alarm_until_a_rehearsal_passes_or_it_is_dismissed():
     failed = sheet(1, result="failed")
     assert (
-        Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).unresolved_failure()
+        Book("c", sheets=(sheet(3, result="running"), sheet(2, result="stopped"), failed)).find_unresolved_failure()
         == failed
     )
-    assert Book("c", sheets=(sheet(2), failed)).unresolved_failure() is None
-    assert Book("c", dismissed=1, sheets=(failed,)).unresolved_failure() is None
-    assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).unresolved_failure().number == 2
+    assert Book("c", sheets=(sheet(2), failed)).find_unresolved_failure() is None
+    assert Book("c", dismissed=1, sheets=(failed,)).find_unresolved_failure() is None
+    assert Book("c", dismissed=1, sheets=(sheet(2, result="failed"), failed)).find_unresolved_failure().number == 2
 
 
 def test_the_logbook_survives_a_restart_but_not_a_new_cluster(tmp_path):

@@ -26,7 +26,7 @@ OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
 
 
 @pytest.mark.parametrize("begun_on", "AB")
-def test_a_rehearsal_fails_over_and_back_and_both_gateways_keep_the_sheet(stage, world, begun_on):
+def test_a_rehearsal_fails_over_and_back_and_both_gateways_store_the_result(stage, world, begun_on):
     with user.acting("anna"):
         sheet = stage.rehearse(begun_on)
     assert (sheet["result"], sheet["by"], sheet["active"], stage.active()) == ("passed", "anna", "A", "A")
@@ -50,7 +50,9 @@ def test_without_failback_the_other_gateway_stays_active(stage):
     ],
     ids=["its own move", "a later request", "a fault"],
 )
-def test_the_status_names_a_rehearsal_as_the_reason_of_its_move(stage, world, monkeypatch, why, later_s, expected):
+def test_the_status_names_the_rehearsal_as_the_reason_for_the_failover(
+    stage, world, monkeypatch, why, later_s, expected
+):
     stage.begin_and_hold()
     moved_at = boot_time_s() + later_s
     stage.finish()
@@ -63,7 +65,7 @@ def test_the_status_names_a_rehearsal_as_the_reason_of_its_move(stage, world, mo
             assert gateway.service.status()["node"]["why"] == expected
 
 
-def test_the_other_gateway_has_the_sheet_before_the_caller_has_the_answer(stage):
+def test_the_peer_knows_of_a_rehearsal_before_the_begin_request_returns(stage):
     stage.go.clear()
     begun = stage.service("A").rehearsal_begin()
     assert begun["moves"] == []
@@ -188,7 +190,7 @@ def test_the_failback_after_a_failure_cannot_be_stopped(stage, monkeypatch):
     assert stage.active() == "A"
 
 
-def test_a_gateway_that_leaves_meanwhile_keeps_no_alarm(stage):
+def test_a_gateway_that_leaves_during_a_rehearsal_keeps_no_alarm(stage):
     stage.begin_and_hold()
     stage.service("A").leave()
     stage.finish()
@@ -215,8 +217,8 @@ def test_a_rehearsal_fails_if_the_role_moves_for_another_reason(stage):
     assert stage.active() == "A"
 
 
-def test_a_restarted_conductor_fails_the_rehearsal_and_keeps_the_roles(stage, world, monkeypatch):
-    monkeypatch.setattr(world.a.agent.get(RehearsalManager), "_conduct", lambda run: None)
+def test_a_restart_of_the_rehearsing_agent_fails_the_rehearsal_and_keeps_the_roles(stage, world, monkeypatch):
+    monkeypatch.setattr(world.a.agent.get(RehearsalManager), "_run_rehearsal", lambda run: None)
     world.a.service.rehearsal_begin()
     world.a.service.failover()
     world.restart("A")
@@ -225,7 +227,7 @@ def test_a_restarted_conductor_fails_the_rehearsal_and_keeps_the_roles(stage, wo
     assert stage.active() == "B"
 
 
-def test_the_peer_fails_the_rehearsal_if_the_conductor_stays_unreachable(stage, world, monkeypatch):
+def test_the_peer_fails_the_rehearsal_if_the_gateway_running_it_stays_unreachable(stage, world, monkeypatch):
     stage.begin_and_hold()
     world.cut = True
     monkeypatch.setattr(manager, "CONDUCTOR_TIMEOUT_S", 1e6)
@@ -268,7 +270,7 @@ def count_sheets_after_jobs(stage) -> int:
     return len(stage.service("A").rehearsal()["sheets"])
 
 
-def test_a_window_is_used_once_across_failovers_restarts_and_clock_steps(weekly, world):
+def test_a_weekly_rehearsal_runs_once_despite_failovers_restarts_and_clock_steps(weekly, world):
     weekly.now = OPEN.replace(hour=3)
     assert count_sheets_after_jobs(weekly) == 0
     weekly.now = OPEN
@@ -283,7 +285,7 @@ def test_a_window_is_used_once_across_failovers_restarts_and_clock_steps(weekly,
     assert count_sheets_after_jobs(weekly) == 2
 
 
-def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
+def test_a_weekly_rehearsal_waits_for_readiness_and_fails_when_its_window_ends(weekly):
     weekly.change_status("A", readiness={"ready": False, "reasons": []})
     assert count_sheets_after_jobs(weekly) == 0
     weekly.now = OPEN.replace(minute=56)
@@ -292,7 +294,7 @@ def test_a_window_waits_for_the_cluster_and_fails_at_its_end(weekly):
     assert weekly.active() == "A"
 
 
-def test_a_window_does_not_open_if_the_clocks_differ(weekly, monkeypatch):
+def test_a_weekly_rehearsal_does_not_start_if_the_clocks_differ(weekly, monkeypatch):
     other = weekly.manager("B")
     message = other._build_message
     monkeypatch.setattr(other, "_build_message", lambda book: {**message(book), "wall_s": 0})
@@ -300,7 +302,7 @@ def test_a_window_does_not_open_if_the_clocks_differ(weekly, monkeypatch):
     assert weekly.active() == "A"
 
 
-def test_a_withdrawal_that_the_active_gateway_missed_still_holds(weekly, world):
+def test_disabling_the_weekly_rehearsal_works_even_if_the_active_gateway_missed_it(weekly, world):
     world.cut = True
     assert not weekly.service("B").rehearsal_disallow()["delivered"]
     world.cut = False
@@ -309,13 +311,13 @@ def test_a_withdrawal_that_the_active_gateway_missed_still_holds(weekly, world):
 
 
 @pytest.mark.parametrize(("preferred", "left_s", "ends_on"), [("A", None, "A"), ("B", 300, "B"), ("B", None, "A")])
-def test_a_weekly_rehearsal_does_not_defeat_the_preference(weekly, world, preferred, left_s, ends_on):
+def test_a_weekly_rehearsal_respects_the_preferred_gateway(weekly, world, preferred, left_s, ends_on):
     weekly.change_status("A", preference={"node": world.gateways[preferred].store.node_id, "left_s": left_s})
     assert count_sheets_after_jobs(weekly) == 1
     assert weekly.active() == ends_on
 
 
-def test_a_gateway_that_joins_with_an_empty_disk_gets_window_and_sheets(weekly, world):
+def test_a_new_member_receives_the_weekly_window_and_the_rehearsal_results(weekly, world):
     logbook = weekly.manager("A")._logbook
     logbook.add(replace(logbook.book, sheets=tuple(map(example, range(1, MAX_SHEETS + 1)))))
     world.b.service.leave()

@@ -10,35 +10,35 @@ from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage
 from .examples import sheet
 
 
-def recorded(answered, clock_s=0.0, method="ping", every_ms=2, until_ms=3000, stalled=()):
-    """Ask at a steady pace from 0 on; ``answered`` says for a time in ms whether the answer comes, 0.1 ms later."""
+def simulate_probes(answered, clock_s=0.0, method="ping", every_ms=2, until_ms=3000, stalled=()):
+    """Simulate probes at a fixed interval. ``answered`` says whether the probe at a time in ms gets an answer."""
     recorder = ProbeRecorder(ProbeRecord("10.0.0.100", "lan0", method))
     for ms in range(0, until_ms, every_ms):
         if ms not in stalled:
-            recorder.note_turn(clock_s + ms / 1000, asked=True)
+            recorder.record_probe(clock_s + ms / 1000, asked=True)
             if answered(ms):
-                recorder.note_answer(clock_s + (ms + 0.1) / 1000)
+                recorder.record_answer(clock_s + (ms + 0.1) / 1000)
     return recorder.record
 
 
-BEFORE = recorded(lambda ms: ms <= 1000, clock_s=500)
+BEFORE = simulate_probes(lambda ms: ms <= 1000, clock_s=500)
 
 
 @pytest.mark.parametrize("ahead_s", [0, 0.004, -499.5, 86400 * 400])
 def test_the_outage_does_not_depend_on_the_clocks(ahead_s):
-    after = recorded(lambda ms: ms >= 1030, clock_s=500 + ahead_s)
+    after = simulate_probes(lambda ms: ms >= 1030, clock_s=500 + ahead_s)
     outage = compute_outage(BEFORE, after, ahead_s, error_s=0.0005)
     assert (outage.ms, outage.resolution_ms, outage.method, outage.ended) == (30, 4.5, "ping", True)
 
 
 def test_the_outage_is_the_longest_gap_after_the_failover():
-    before = recorded(lambda ms: ms <= 100 or 600 <= ms <= 1000)
-    after = recorded(lambda ms: 1030 <= ms <= 1200 or ms >= 1400)
+    before = simulate_probes(lambda ms: ms <= 100 or 600 <= ms <= 1000)
+    after = simulate_probes(lambda ms: 1030 <= ms <= 1200 or ms >= 1400)
     assert compute_outage(before, after, 0, 0).ms == 200
 
 
-def test_a_stalled_prober_widens_the_resolution():
-    after = recorded(lambda ms: ms >= 1030, clock_s=500, stalled=range(1020, 1100))
+def test_a_stalled_prober_increases_the_measurement_uncertainty():
+    after = simulate_probes(lambda ms: ms >= 1030, clock_s=500, stalled=range(1020, 1100))
     outage = compute_outage(BEFORE, after, 0, 0)
     assert outage.ms == 100
     assert outage.ms - outage.resolution_ms <= 30
@@ -46,41 +46,41 @@ def test_a_stalled_prober_widens_the_resolution():
 
 @pytest.mark.parametrize("answered", [lambda ms: False, lambda ms: 1030 <= ms <= 1100], ids=["never", "briefly"])
 def test_an_address_that_stays_silent_has_an_outage_without_an_end(answered):
-    outage = compute_outage(BEFORE, recorded(answered, clock_s=500), 0, 0)
+    outage = compute_outage(BEFORE, simulate_probes(answered, clock_s=500), 0, 0)
     assert not outage.ended
     assert outage.ms > 1800
 
 
-def test_records_that_overlap_by_an_error_of_the_clocks_make_no_negative_outage():
-    assert compute_outage(BEFORE, recorded(lambda ms: ms >= 1002, clock_s=500), 0.005, 0.005).ms == 0
+def test_a_clock_error_never_gives_a_negative_outage():
+    assert compute_outage(BEFORE, simulate_probes(lambda ms: ms >= 1002, clock_s=500), 0.005, 0.005).ms == 0
 
 
 def test_an_address_that_one_gateway_cannot_probe_is_not_measured():
     assert compute_outage(BEFORE, ProbeRecord("10.0.0.100", "lan0"), 0, 0) == Outage("10.0.0.100", "lan0")
-    assert compute_outage(recorded(lambda ms: False), BEFORE, 0, 0).ms is None
+    assert compute_outage(simulate_probes(lambda ms: False), BEFORE, 0, 0).ms is None
 
 
 def test_an_arp_probe_on_either_gateway_gives_a_coarse_resolution():
-    before = recorded(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
-    outage = compute_outage(before, recorded(lambda ms: ms >= 1100), 0, 0)
+    before = simulate_probes(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
+    outage = compute_outage(before, simulate_probes(lambda ms: ms >= 1100), 0, 0)
     assert (outage.method, outage.ms) == ("neighbour", 100)
     assert outage.resolution_ms >= 100
 
 
-def test_a_coarse_outage_is_the_longest_only_if_it_is_certainly_longer():
+def test_an_imprecise_outage_is_the_longest_only_if_its_lower_bound_is():
     pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
     for ms, longest in ((90, 18), (900, 900)):
         move = Failover("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
         assert sheet(moves=(move,)).longest_outage().ms == longest
 
 
-def test_a_record_is_bounded_and_keeps_its_longest_gap():
-    after = recorded(lambda ms: ms >= 1010 and ms % 10 == 0 and not 1500 < ms < 1700, clock_s=500)
+def test_a_probe_record_has_a_size_limit_and_keeps_its_longest_gap():
+    after = simulate_probes(lambda ms: ms >= 1010 and ms % 10 == 0 and not 1500 < ms < 1700, clock_s=500)
     assert len(after.spans) == MAX_SPANS
     assert compute_outage(BEFORE, after, 0, 0).ms == 200
 
 
-def test_the_fastest_message_in_each_direction_bounds_the_clocks():
+def test_the_fastest_message_in_each_direction_bounds_the_clock_offset():
     offset = Offset()
     for way_s in (0.030, 0.0002, 0.008):
         offset = offset.after_outgoing(7200 + way_s).after_incoming(-7200 + 2 * way_s)

@@ -33,7 +33,7 @@ PEER = {"lan0": "02:00:00:00:00:02"}
         (["10.0.0.1/24", "fd00::1/64"], {}, [], [None, None]),
     ],
 )
-def test_a_ping_needs_an_own_address_and_arp_does_not(own, peer, unpinged, methods):
+def test_a_ping_probe_needs_a_local_address_but_an_arp_probe_does_not(own, peer, unpinged, methods):
     addresses = tuple(PortAddress(ip_interface(address), None) for address in own)
     port = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, addresses)
     assert [target.record.method for target in find_targets(SETTINGS, [port], peer, unpinged)] == methods

@@ -6,5 +6,5 @@ from flask_hsmx_cluster.history.timeline import MAX_REHEARSAL_FAILBACK_S
 from flask_hsmx_cluster.rehearsal.run import FAILBACK_TIMEOUT_S
 
 
-def test_the_history_knows_how_long_a_stopped_rehearsal_fails_back():
+def test_history_and_rehearsal_use_the_same_failback_timeout():
     assert MAX_REHEARSAL_FAILBACK_S == FAILBACK_TIMEOUT_S

@@ -33,14 +33,14 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         world = World(root)
         for number, gateway in enumerate((world.a, world.b), 1):
             serve_certificate(gateway, certificate(number))
-            let_hear_peer(gateway.heartbeat)
+            simulate_heartbeats(gateway.heartbeat)
         world.form()
         yield world
         world.close()
 
 
-def let_hear_peer(heartbeat: FakeHeartbeat) -> None:
-    """Let a gateway know the other one's role, as by its heartbeats."""
+def simulate_heartbeats(heartbeat: FakeHeartbeat) -> None:
+    """Simulate heartbeats that tell a gateway its peer's role."""
     snapshot = heartbeat.snapshot
 
     def with_role() -> dict[str, Any]:
@@ -53,7 +53,7 @@ def let_hear_peer(heartbeat: FakeHeartbeat) -> None:
 
 
 def serve_certificate(gateway: Gateway, served: Certificate | None, boot: str = "first") -> None:
-    """Let a gateway's HTTPS port show a certificate, or nothing, after a boot of that name."""
+    """Set the certificate, or None, that a gateway's HTTPS port serves, and set its boot id."""
 
     def fetch(_where: str) -> Certificate:
         if served is None:
@@ -67,7 +67,7 @@ def serve_certificate(gateway: Gateway, served: Certificate | None, boot: str = 
     manager._certificate = None
 
 
-def renewal_of(gateway: Gateway) -> Any:
+def get_running_renewal(gateway: Gateway) -> Any:
     return gateway.agent.get(RenewalManager).under_way()
 
 
@@ -75,17 +75,17 @@ def run_job(gateway: Gateway) -> str:
     return str(gateway.jobs()["certificates"][1]())
 
 
-def alarms_of(gateway: Gateway) -> dict[str, tuple[str, str]]:
+def list_alarms(gateway: Gateway) -> dict[str, tuple[str, str]]:
     return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
 
 
 def test_a_certificate_renewal_runs_from_begin_to_end(world: World) -> None:
     a = world.a.service
     b = world.b.service
-    status = b.renewal_begin("certificate")  # begun on the passive one, for a change
+    status = b.renewal_begin("certificate")  # a renewal can also begin on the passive gateway
     assert status["first"] == "B"
     assert status["by"] == "B"
-    assert renewal_of(world.a) == renewal_of(world.b) is not None
+    assert get_running_renewal(world.a) == get_running_renewal(world.b) is not None
     assert [step["state"] for step in status["steps"]][:3] == ["now", "now", "next"]
     assert not status["may_fail_over"]
     serve_certificate(world.b, certificate(7), boot="second")
@@ -100,7 +100,7 @@ def test_a_certificate_renewal_runs_from_begin_to_end(world: World) -> None:
         f"{8:064x}",
     }
     a.renewal_end()
-    assert renewal_of(world.a) is renewal_of(world.b) is None
+    assert get_running_renewal(world.a) is get_running_renewal(world.b) is None
     for gateway in (world.a, world.b):
         assert {"renewal_begun", "renewal_ended"} <= set(gateway.event_kinds())
 
@@ -132,7 +132,7 @@ def test_the_peers_certificate_is_read_again_before_the_failover(world: World) -
     world.a.service.renewal_begin("certificate")
     serve_certificate(world.b, certificate(7), boot="second")
     assert world.a.service.renewal_look()["may_fail_over"]
-    serve_certificate(world.b, None, boot="second")  # its web server has died a moment ago
+    serve_certificate(world.b, None, boot="second")  # B's web server has just stopped
     assert world.a.service.renewal()["may_fail_over"]
     with pytest.raises(RequestRefused, match="serves no certificate"):
         world.a.service.failover()
@@ -140,20 +140,20 @@ def test_the_peers_certificate_is_read_again_before_the_failover(world: World) -
 
 def test_a_renewal_survives_restarts_and_an_unreachable_peer(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = renewal_of(world.a)
+    begun = get_running_renewal(world.a)
     world.cut = True
     world.restart("A")
-    assert renewal_of(world.a) == begun
+    assert get_running_renewal(world.a) == begun
     serve_certificate(world.a, certificate(1))
     world.a.service.renewal_end()
-    assert renewal_of(world.b) == begun, "it could not be told"
+    assert get_running_renewal(world.b) == begun, "it could not be told"
     world.cut = False
     run_job(world.b)
-    assert renewal_of(world.b) is None
+    assert get_running_renewal(world.b) is None
     world.a.heartbeat.role = "active"
     world.b.heartbeat.role = "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
-    assert renewal_of(world.a).number == begun.number + 1
+    assert get_running_renewal(world.a).number == begun.number + 1
 
 
 def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> None:
@@ -170,7 +170,7 @@ def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> Non
     world.cut = True
     with pytest.raises(PeerUnavailable):
         world.a.service.renewal_begin("firmware")
-    assert renewal_of(world.a) is None
+    assert get_running_renewal(world.a) is None
 
 
 def test_a_critical_table_alarm_blocks_the_failover_of_an_upgrade(
@@ -186,8 +186,8 @@ def test_a_critical_table_alarm_blocks_the_failover_of_an_upgrade(
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_differing_scopes_do_not_block_an_upgrade(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other gateway gets it after the fail-over, and not before."""
+def test_differing_replication_scopes_do_not_block_an_upgrade(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The other gateway gets the new replication scope only after the failover."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
     monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
@@ -197,10 +197,11 @@ def test_differing_scopes_do_not_block_an_upgrade(world: World, monkeypatch: pyt
 def test_an_upgrade_checks_the_peers_current_protocol(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     a = world.a.service
     a.renewal_begin("firmware")
-    serve_certificate(world.b, None, boot="second")  # certificates are another matter
+    serve_certificate(world.b, None, boot="second")  # a missing certificate does not affect an upgrade
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
-    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
+    # Applies to the next report that is built.
+    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)
     report = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
     world.a.agent.get(RenewalManager)._accept_report(report, None)
@@ -210,12 +211,12 @@ def test_an_upgrade_checks_the_peers_current_protocol(world: World, monkeypatch:
     assert a.failover()["to"] == "B", "it is asked anew, and speaks what both understand"
 
 
-def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
+def test_a_renewal_is_discarded_when_the_gateway_leaves_the_cluster(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     world.b.service.leave(force=True)
     assert RenewalStore(world.b.store.file).load() is None
-    assert renewal_of(world.b) is None
+    assert get_running_renewal(world.b) is None
 
 
 def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> None:
@@ -223,30 +224,30 @@ def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> N
     serve_certificate(world.b, certificate(2, days=2.5))
     run_job(world.a)
     run_job(world.b)
-    assert alarms_of(world.a) == {
+    assert list_alarms(world.a) == {
         "certificate": ("warning", "The certificate of A expires in 20 days."),
         "peer_certificate": ("critical", "The certificate of B expires in 2 days."),
     }
-    assert {key: severity for key, (severity, _) in alarms_of(world.b).items()} == {
+    assert {key: severity for key, (severity, _) in list_alarms(world.b).items()} == {
         "certificate": "critical",
         "peer_certificate": "warning",
     }
     serve_certificate(world.b, certificate(2, days=-3))
     run_job(world.b)
-    assert alarms_of(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
+    assert list_alarms(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
     assert any(alarm["key"] == "certificate" for alarm in world.a.service.status()["alarms"])
 
 
 def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
     serve_certificate(world.a, None)
     run_job(world.a)
-    assert alarms_of(world.a) == {}
+    assert list_alarms(world.a) == {}
     world.a.agent.get(RenewalManager)._missing_since -= 200
     run_job(world.a)
-    assert "nothing answers on 127.0.0.1:443" in alarms_of(world.a)["certificate_unseen"][1]
+    assert "nothing answers on 127.0.0.1:443" in list_alarms(world.a)["certificate_unseen"][1]
     serve_certificate(world.a, certificate(1))
     run_job(world.a)
-    assert alarms_of(world.a) == {}
+    assert list_alarms(world.a) == {}
 
 
 def test_the_job_runs_more_often_during_a_renewal_or_without_a_certificate(world: World) -> None:
@@ -266,7 +267,7 @@ def test_the_job_runs_more_often_during_a_renewal_or_without_a_certificate(world
 def test_a_malformed_report_is_refused(world: World, arguments: dict[str, Any]) -> None:
     with pytest.raises(RequestRefused, match="argument facts"):
         world.b.agent.rpc.send(ExchangeReports(**arguments))
-    assert renewal_of(world.a) is None
+    assert get_running_renewal(world.a) is None
 
 
 def test_the_report_of_a_gateway_outside_the_cluster_is_refused(world: World) -> None:
@@ -281,16 +282,18 @@ def send_renewal_from_b(world: World, renewal: Renewal) -> None:
 
 def test_a_renewal_of_other_gateways_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = renewal_of(world.a)
+    begun = get_running_renewal(world.a)
     first, second = begun.before
     send_renewal_from_b(world, replace(begun, number=99, before=(replace(first, node_id="c" * 32), second)))
-    assert renewal_of(world.a).number == 1
+    assert get_running_renewal(world.a).number == 1
 
 
 def test_a_renewal_number_far_ahead_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    send_renewal_from_b(world, replace(renewal_of(world.a), number=2**31 - 1, ended_at="2030-01-01T00:00:00+00:00"))
-    assert renewal_of(world.a).number == 1
+    send_renewal_from_b(
+        world, replace(get_running_renewal(world.a), number=2**31 - 1, ended_at="2030-01-01T00:00:00+00:00")
+    )
+    assert get_running_renewal(world.a).number == 1
     world.a.service.renewal_end()
     world.b.service.renewal_begin("certificate")
-    assert renewal_of(world.a).number == renewal_of(world.b).number == 2
+    assert get_running_renewal(world.a).number == get_running_renewal(world.b).number == 2

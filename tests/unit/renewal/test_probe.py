@@ -26,7 +26,7 @@ START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
 def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, bytes]:
-    """Return a certificate that has expired long ago, and it with its key as PEM."""
+    """Create an expired certificate; return it, and a PEM file's content with its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "the common name")])
     builder = (
@@ -48,8 +48,8 @@ def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, byt
 
 
 @contextlib.contextmanager
-def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iterator[int]:
-    """Answer on a port of this machine: with TLS, or with some bytes."""
+def run_server(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iterator[int]:
+    """Run a local server that answers with a TLS handshake or with fixed bytes; yield its port."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -72,18 +72,18 @@ def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Itera
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
+def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
     made, content = make(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
     path: Path = tmp_path_factory.mktemp("tls") / "server.pem"
     path.write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(path)
-    with answering(context) as port:
+    with run_server(context) as port:
         yield made, port
 
 
-def test_an_expired_certificate_is_still_read(served: tuple[x509.Certificate, int]) -> None:
-    made, port = served
+def test_an_expired_certificate_is_still_read(tls_server: tuple[x509.Certificate, int]) -> None:
+    made, port = tls_server
     for fetched in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
         assert fetched.fingerprint == made.fingerprint(hashes.SHA256()).hex()
         assert fetched.names == ("wifi.example", "10.0.0.100")
@@ -94,14 +94,14 @@ def test_an_expired_certificate_is_still_read(served: tuple[x509.Certificate, in
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1, ssl.TLSVersion.TLSv1_1])
-def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.TLSVersion, tmp_path: Path) -> None:
+def test_a_legacy_tls_servers_certificate_is_read_without_sending_data(version: ssl.TLSVersion, tmp_path: Path) -> None:
     made, content = make()
     (tmp_path / "server.pem").write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.minimum_version = context.maximum_version = version
     context.load_cert_chain(tmp_path / "server.pem")
-    with answering(context) as port:
+    with run_server(context) as port:
         fetched = read_certificate("127.0.0.1", port)
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
             delivery.create_tls_context(fetched.fingerprint).wrap_socket(plain)
@@ -111,7 +111,7 @@ def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.
 
 def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
     with (
-        answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port,
+        run_server(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port,
         pytest.raises(CertificateUnavailable, match="TLS handshake"),
     ):
         read_certificate("127.0.0.1", port)
@@ -125,7 +125,7 @@ def test_the_common_name_is_used_without_alternative_names() -> None:
 
 
 def test_a_port_without_a_certificate_is_reported() -> None:
-    with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
+    with run_server(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
         with pytest.raises(CertificateUnavailable, match="does not answer with TLS"):
             read_certificate("127.0.0.1", port)
         with pytest.raises(ClusterError, match="does not answer with TLS"):

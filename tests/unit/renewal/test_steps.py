@@ -170,7 +170,7 @@ def test_the_steps_are_in_the_order_of_the_manual() -> None:
     ]
 
 
-def test_a_new_certificate_needs_a_reboot_to_count() -> None:
+def test_a_new_certificate_counts_as_renewed_only_after_a_reboot() -> None:
     pair = {A: make_report(A), B: make_report(B, certificate=certificate(7))}
     assert [step.state for step in compute_progress(make_renewal(), pair, A, NOW).steps[:4]] == [
         "done",
@@ -194,7 +194,7 @@ def test_a_stalled_step_has_a_note_with_the_reason(changes: dict[str, Any], note
     assert {step.note for step in compute_progress(make_renewal(), pair, A, NOW).steps} == {"", note}
 
 
-def test_lost_names_and_an_early_expiry_are_warnings() -> None:
+def test_a_new_certificate_with_missing_names_or_an_early_expiry_gives_warnings() -> None:
     lost = replace(certificate(7, end=NOW + 3 * DAY_S), names=("other.example",))
     findings = list(
         check_failover("certificate", make_report(B, certificate=lost), make_report(A), make_renewal().before, NOW)
