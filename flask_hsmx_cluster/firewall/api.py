@@ -21,10 +21,10 @@ class FirewallReport(TypedDict):
     nftables: str
     iptables: str
     firmware: str
-    peer_firmware: str  #: empty if it is not known
+    peer_firmware: str  #: empty if the peer's firmware version is unknown
     findings: list[FindingJson]
     closes: bool | None  #: whether the kernel's rules block anything; None: they cannot be read
-    table: Literal["off", "kept", "waits"]  #: the agent's own table
+    table: Literal["off", "kept", "waits"]  #: the state of the agent's own nftables table
 
 
 class FirewallQuery(Arguments):

@@ -44,7 +44,7 @@ class Allowed:
     for_others: bool = False
 
     def covers(self, service: Service) -> bool:
-        """Return whether it opens a port."""
+        """Return whether the rule opens the port of a service."""
         return self.protocol in ("", service.protocol) and (
             not self.ports or any(first <= service.port <= last for first, last in self.ports)
         )
@@ -110,7 +110,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
             if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
-            note = _printable(str(rule.get("note") or ""))
+            note = _make_printable(str(rule.get("note") or ""))
             where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             accept_rules.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
@@ -140,14 +140,15 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     """
     other_chains = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
-        for chain in _objects(listing, "chain")
+        for chain in _list_objects(listing, "chain")
         if chain.get("hook") not in (None, "input")
     }
     sets = {
-        (item.get("family"), item.get("table"), item.get("name")): item.get("elem") for item in _objects(listing, "set")
+        (item.get("family"), item.get("table"), item.get("name")): item.get("elem")
+        for item in _list_objects(listing, "set")
     }
     accept_rules: list[Allowed] = []
-    for rule in _objects(listing, "rule")[:MAX_RULES]:
+    for rule in _list_objects(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in other_chains or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
@@ -162,13 +163,13 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
 
 
 def closes(listing: Any) -> bool:
-    """Return whether anything in the kernel's rules for incoming packets drops or refuses."""
-    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _objects(listing, "chain")):
+    """Return whether any of the kernel's input rules drops or rejects packets."""
+    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _list_objects(listing, "chain")):
         return True
     return any(
         isinstance(part, dict) and ("drop" in part or "reject" in part)
-        for rule in _objects(listing, "rule")
-        for part in _items(rule, "expr")
+        for rule in _list_objects(listing, "rule")
+        for part in _get_list(rule, "expr")
     )
 
 
@@ -177,7 +178,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
     ports = None
     sources = None
     accepts = False
-    for part in _items(rule, "expr"):
+    for part in _get_list(rule, "expr"):
         (kind, content), *more = part.items()
         if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
             raise _UnsupportedRule
@@ -191,11 +192,11 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
         payload = left.get("payload", {})
         field = payload.get("field")
         if content["op"] == "!=" and (meta in ("iif", "iifname") or field == "saddr"):
-            continue  # "all but one" counts as any source
+            continue  # a negated match counts as any source
         if content["op"] not in ("==", "in"):
             raise _UnsupportedRule
         if left.get("ct", {}).get("key") == "state" and "new" in (
-            right if isinstance(right, list) else _elements(right, sets)
+            right if isinstance(right, list) else _expand_elements(right, sets)
         ):
             continue
         if meta in ("iif", "iifname"):
@@ -207,23 +208,23 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             pass
         elif field == "dport" and payload["protocol"] in ("tcp", "udp", "th"):
             protocol = protocol if payload["protocol"] == "th" else payload["protocol"]
-            ports = tuple(_ports(right, sets))
+            ports = tuple(_parse_port_ranges(right, sets))
         elif field == "saddr":
-            sources = tuple(_networks(right, sets))
+            sources = tuple(_parse_networks(right, sets))
         elif meta != "nfproto" and field not in ("daddr",):
             raise _UnsupportedRule
     if accepts and ports != () and sources != ():
         chain = Sentence(
             "the nftables rule in table %(table)s, chain %(chain)s",
-            table=_printable(f"{rule['family']} {rule['table']}"),
-            chain=_printable(str(rule["chain"])),
+            table=_make_printable(f"{rule['family']} {rule['table']}"),
+            chain=_make_printable(str(rule["chain"])),
         )
-        note = _printable(str(rule.get("comment") or ""))
+        note = _make_printable(str(rule.get("comment") or ""))
         yield Allowed(protocol, ports or (), sources or (), joined([chain, note and f"(“{note}”)"]))
 
 
-def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
-    for element in _elements(value, sets):
+def _parse_port_ranges(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
+    for element in _expand_elements(value, sets):
         if isinstance(element, int):
             yield element, element
         else:
@@ -231,8 +232,8 @@ def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
             yield int(first), int(last)
 
 
-def _networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
-    for element in _elements(value, sets):
+def _parse_networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
+    for element in _expand_elements(value, sets):
         if isinstance(element, str):
             yield ip_network(element)
         elif "prefix" in element:
@@ -242,7 +243,7 @@ def _networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
             yield from summarize_address_range(first, last)
 
 
-def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
+def _expand_elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
     """Yield the values of a match's right-hand side, expanding sets."""
     if isinstance(value, str) and value.startswith("@"):
         value = {"set": sets[value[1:]] or []}
@@ -250,15 +251,15 @@ def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
         yield element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
-def _objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
-    items = _items(listing, "nftables")
+def _list_objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
+    items = _get_list(listing, "nftables")
     return [item[kind] for item in items if isinstance(item, dict) and isinstance(item.get(kind), dict)]
 
 
-def _items(data: Any, key: str) -> list[Any]:
+def _get_list(data: Any, key: str) -> list[Any]:
     items = data.get(key) if isinstance(data, dict) else None
     return items if isinstance(items, list) else []
 
 
-def _printable(text: str) -> str:
+def _make_printable(text: str) -> str:
     return printable_only(text[:64])

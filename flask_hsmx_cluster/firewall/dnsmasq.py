@@ -23,11 +23,11 @@ MAX_FILES = 64
 MAX_CHARACTERS = 1 << 16
 
 
-def running_configurations(proc: Path) -> Iterator[Options]:
+def read_running_configurations(proc: Path) -> Iterator[Options]:
     """Yield the options of each dnsmasq in this network namespace."""
     namespace = os.stat(proc / "thread-self/net/dev").st_ino  # unlike ``ns/net``, it is readable for other users
     for process in filter(str.isdigit, os.listdir(proc)):
-        with suppress(OSError):  # it has ended
+        with suppress(OSError):  # the process has ended
             with open(f"{proc}/{process}/comm", "rb") as name:
                 if name.read() != b"dnsmasq\n":
                     continue
@@ -37,21 +37,21 @@ def running_configurations(proc: Path) -> Iterator[Options]:
 
 def read_options(arguments: Sequence[str]) -> Options:
     """Return the options of a command line, and of the readable files that it includes."""
-    entries = list(_command_line(arguments))
+    entries = list(_parse_command_line(arguments))
     if all(name != "conf-file" for name, _value in entries):
         entries.append(("conf-file", _DEFAULT_FILE))
     options: Options = {}
     files: set[Path] = set()
-    for name, value in entries:  # grows with each file
+    for name, value in entries:  # included files append to ``entries``
         options.setdefault(name, []).extend(part.strip() for part in value.split(","))
-        for path in _included(name, value):
+        for path in _list_included_files(name, value):
             if path not in files and len(files) < MAX_FILES:
                 files.add(path)
-                entries.extend(_file(path))
+                entries.extend(_read_config_file(path))
     return options
 
 
-def _command_line(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
+def _parse_command_line(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
     for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
         separate_value = "" if following.startswith("-") else following
         if argument.startswith("--"):
@@ -61,7 +61,7 @@ def _command_line(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
             yield _LONG_NAMES[argument[:2]], argument[2:] or separate_value
 
 
-def _included(name: str, value: str) -> list[Path]:
+def _list_included_files(name: str, value: str) -> list[Path]:
     if name == "conf-file":
         return [Path(value)]
     if name != "conf-dir":
@@ -80,7 +80,7 @@ def _included(name: str, value: str) -> list[Path]:
     ]
 
 
-def _file(path: Path) -> list[tuple[str, str]]:
+def _read_config_file(path: Path) -> list[tuple[str, str]]:
     try:
         if not path.is_file():  # a pipe would block
             return []

@@ -22,7 +22,7 @@ FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
 
 @dataclass(frozen=True)
 class HostFirewall:
-    """``rule_functions`` holds the function that returns the host's firewall rules; at most one."""
+    """The host app's firewall. ``rule_functions`` holds at most one function, which returns the host's rules."""
 
     rule_functions: Sequence[FirewallRules]
 
@@ -38,12 +38,12 @@ def firewall_report(peers: Sequence[str] = ()) -> FirewallReport:
     findings = [
         finding.as_dict()
         for function in state().part(HostFirewall).rule_functions
-        for finding in check(stated(_host_rules(function)), services, list(sources.values()))
+        for finding in check(stated(_read_host_rules(function)), services, list(sources.values()))
     ]
     return {**report, "findings": [*findings, *report["findings"]]}
 
 
-def _host_rules(function: FirewallRules) -> list[object]:
+def _read_host_rules(function: FirewallRules) -> list[object]:
     try:
         return list(function())
     except Exception as error:

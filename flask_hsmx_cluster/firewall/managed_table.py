@@ -10,11 +10,11 @@ from ..core.linux.nftables import ToolFailed
 
 
 class ManagedTable:
-    """One table. It costs nothing while it is not needed."""
+    """An nftables table that the agent maintains. No command runs while the table is not needed."""
 
     def __init__(self, family: str, name: str) -> None:
         self._table = f"table {family} {name}"
-        self._body: str | None = None  # None: an earlier agent may have left one
+        self._body: str | None = None  # None: unknown; an earlier agent may have left a table
         self._listing = ""
 
     def apply(self, body: str, elements: str = "") -> bool:
@@ -28,31 +28,32 @@ class ManagedTable:
             self._remove()
             return False
         unchanged = body == self._body
-        if unchanged and self._list() == self._listing:
+        if unchanged and self._list_table() == self._listing:
             return False
         self._body = None
-        nftables.run("nft", "-f", "-", stdin=f"{self._deletion()}{self._table} {{\n{body}\n}}\n{elements}")
+        nftables.run("nft", "-f", "-", stdin=f"{self._build_delete_commands()}{self._table} {{\n{body}\n}}\n{elements}")
         self._body = body
-        self._listing = self._list()
+        self._listing = self._list_table()
         return unchanged
 
     def _remove(self) -> None:
         if self._body != "":
             with suppress(ToolFailed):  # without nft, or this family, there is no table
-                nftables.run("nft", "-f", "-", stdin=self._deletion())
+                nftables.run("nft", "-f", "-", stdin=self._build_delete_commands())
             self._body = ""
 
-    def _deletion(self) -> str:
+    def _build_delete_commands(self) -> str:
         return f"{self._table} {{ }}\ndelete {self._table}\n"
 
-    def _list(self) -> str:
+    def _list_table(self) -> str:
         try:
-            return nftables.run("nft", "--terse", f"list {self._table}")  # without elements, which come and go
+            # --terse omits set elements, which change often.
+            return nftables.run("nft", "--terse", f"list {self._table}")
         except ToolFailed:
             return ""
 
 
-def name_set(ports: Iterable[str]) -> str:
+def format_name_set(ports: Iterable[str]) -> str:
     """Return port names as an nftables set.
 
     :raises ToolFailed: a name is invalid.

@@ -25,11 +25,11 @@ from ..settings.preflight import Report
 from . import api, port_probes
 from . import rules as firewall_rules
 from .check import allowed, check, closes
-from .nft_table import NftTable, sources_of
+from .nft_table import NftTable, list_peer_addresses
 from .peer_api import ProbePorts, ProbeReport
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
-#: How often our table is checked, s: if it is enabled, and otherwise, to remove a leftover.
+#: Intervals of the table check, s: while the table is enabled, and while it is disabled (to remove a leftover).
 TABLE_INTERVAL_S = 5.0
 TABLE_OFF_INTERVAL_S = 3600.0
 
@@ -73,16 +73,16 @@ class FirewallManager(Manager):
             self.table.expect(addresses)
             self.maintain_table()
 
-    def _firmwares(self) -> list[str]:
+    def _list_firmware_versions(self) -> list[str]:
         """Return the firmware versions of both gateways, as far as they are known; this one's first."""
         peer_info = self._store.peer() if self._cluster.peer() else None
         return [self._config.firmware_version, *([peer_info.firmware] if peer_info else [])]
 
-    def _own_services(self, connections: bool = False) -> tuple[Service, ...]:
+    def _list_own_services(self, connections: bool = False) -> tuple[Service, ...]:
         """Return the ports of this gateway that the other one uses."""
         config = self._config
         return firewall_rules.services(
-            self._firmwares(),
+            self._list_firmware_versions(),
             config.http_port,
             config.database_port,
             config.heartbeat_port,
@@ -101,7 +101,7 @@ class FirewallManager(Manager):
             if revision_state is not None
             for revision in (revision_state.applied, revision_state.prepared, revision_state.there)
         ]
-        return self.table.apply(self._own_services(), sources_of(self._cluster.node_id, revisions))
+        return self.table.apply(self._list_own_services(), list_peer_addresses(self._cluster.node_id, revisions))
 
     # -- the verb ---------------------------------------------------------------------------------------------
 
@@ -111,11 +111,11 @@ class FirewallManager(Manager):
 
         Without addresses in the request, it takes those of the settings in force.
         """
-        services = self._services()
-        peers = _parse_peer_addresses(request.peers or ()) or self._peers()
+        services = self._list_services()
+        peers = _parse_peer_addresses(request.peers or ()) or self._list_peers()
         needed_rules = rules(services, peers)
         findings, blocks = self._check_kernel_rules(services, peers)
-        firmwares = self._firmwares()
+        firmwares = self._list_firmware_versions()
         return {
             "rules": [rule.as_dict() for rule in needed_rules],
             "services": [service.as_dict() for service in services],
@@ -130,25 +130,25 @@ class FirewallManager(Manager):
 
     def preflight(self, report: Report) -> None:
         """Add findings about the kernel's rules and, if there is a peer, about the ports in both directions."""
-        services = self._services()
-        peers = self._peers()
+        services = self._list_services()
+        peers = self._list_peers()
         report.add("firewall", self._check_kernel_rules(services, peers)[0])
         if peers:
             closed = list(self._check_ports())
             report.add("ports", closed)
             report.checked["ports"] = not closed
 
-    def _services(self) -> tuple[Service, ...]:
-        return self._own_services(bool(find_conntrackd(self._config)))
+    def _list_services(self) -> tuple[Service, ...]:
+        return self._list_own_services(bool(find_conntrackd(self._config)))
 
-    def _peers(self) -> list[Peer]:
+    def _list_peers(self) -> list[Peer]:
         settings = self._cluster.settings()
         return list(peers_of(settings, self._cluster.node_id)) if settings else []
 
     def _check_kernel_rules(
         self, services: Sequence[Service], peers: Sequence[Peer]
     ) -> tuple[list[Finding], bool | None]:
-        """Return what the kernel's rules let in, and whether they close anything; None: they cannot be read.
+        """Return findings about the kernel's rules, and whether they block anything (None if they cannot be read).
 
         Guests use the web app's port, too: nothing is wrong with that one being open.
         """
@@ -166,15 +166,15 @@ class FirewallManager(Manager):
 
     # -- trying the ports -------------------------------------------------------------------------------------
 
-    def _services_to_probe(self) -> list[Service]:
+    def _list_services_to_probe(self) -> list[Service]:
         """Return the ports of this gateway that should answer."""
         return [
             service
-            for service in self._own_services()
+            for service in self._list_own_services()
             if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())
         ]
 
-    def _links_up(self) -> list[str]:
+    def _list_links_up(self) -> list[str]:
         return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
@@ -188,7 +188,7 @@ class FirewallManager(Manager):
         port = self._config.heartbeat_port
         routes_to_peer = routes_between(settings, own_id, peer.node_id)
         routes_from_peer = routes_between(settings, peer.node_id, own_id)
-        peer_services = self._services_to_probe()
+        peer_services = self._list_services_to_probe()
         heard = None
         try:
             reply = self._rpc.send(ProbePorts(services=peer_services))
@@ -213,7 +213,7 @@ class FirewallManager(Manager):
         yield from port_probes.check_probe_results(
             port_probes.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
         )
-        yield from port_probes.check_heartbeats(self._links_up(), routes_from_peer, port, peer.name, own)
+        yield from port_probes.check_heartbeats(self._list_links_up(), routes_from_peer, port, peer.name, own)
         if heard is not None:
             yield from port_probes.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
 
@@ -221,7 +221,7 @@ class FirewallManager(Manager):
     def probe_ports(self, request: ProbePorts) -> ProbeReport:
         routes = routes_between(self._cluster.require_settings(), self._cluster.node_id, request.sender)
         return ProbeReport(
-            port_probes.probe_ports(routes, request.services), self._services_to_probe(), self._links_up()
+            port_probes.probe_ports(routes, request.services), self._list_services_to_probe(), self._list_links_up()
         )
 
     @handles(ReportPorts)

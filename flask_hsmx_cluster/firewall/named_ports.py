@@ -24,19 +24,19 @@ PROXY_MARK = 0x48534D58
 
 
 class Need(Enum):
-    """What must be true of the named port."""
+    """What a rule or service requires of the port that it names."""
 
-    INCOMING = auto()  #: packets arrive on it
-    OUTGOING = auto()  #: packets leave through it
+    INCOMING = auto()  #: packets arrive on the port
+    OUTGOING = auto()  #: packets leave through the port
     BOTH = auto()
-    ADDRESS = auto()  #: it has the address
+    ADDRESS = auto()  #: the port has the address
 
 
 @dataclass(frozen=True)
 class PortReference:
     """A rule or a service that names ports.
 
-    :param place: where an operator finds it, in the words of its own program.
+    :param place: where an operator finds the rule or service, such as ``iptables -S FORWARD``.
     :param names: port names, which may have wildcards.
     :param action: what a rule does, such as ``accept``.
     :param versions: the IP versions that it affects.
@@ -54,28 +54,28 @@ class PortReference:
 
 _KEYS = {"iif": Need.INCOMING, "iifname": Need.INCOMING, "oif": Need.OUTGOING, "oifname": Need.OUTGOING}
 _OPTIONS = {"-i": Need.INCOMING, "-o": Need.OUTGOING}
-#: The other families see a packet before it reaches a virtual MAC's device.
+#: IP versions by nftables family. The other families see a packet before it reaches a virtual MAC's device.
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 _WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
 _DHCP_CLIENT_PORTS = ("68", "546")
 
 
 def read_references() -> list[PortReference]:
-    """Return the references of this machine. A program that is not installed has none."""
-    references = list(_dnsmasq_references())
+    """Return this machine's rules and services that name a port. Programs that are not installed are skipped."""
+    references = list(_read_dnsmasq_references())
     with suppress(ToolFailed):
-        references += nftables_references(nftables.ruleset())
+        references += parse_nftables_references(nftables.ruleset())
     with suppress(ToolFailed):
-        references += socket_references(nftables.run("ss", "--no-header", "-lntu"))
+        references += parse_socket_references(nftables.run("ss", "--no-header", "-lntu"))
     for version, program in ((4, "iptables"), (6, "ip6tables")):
         with suppress(ToolFailed):
-            references += routing_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
+            references += parse_routing_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
         for table in ("filter", "nat", "mangle", "raw"):
             # Listing a table would load its module.
             if os.path.exists(f"/sys/module/{program[:-1]}_{table}") and shutil.which(f"{program}-legacy-save"):
                 with suppress(ToolFailed):
                     listing = nftables.run(f"{program}-legacy-save", "-t", table)
-                    references += iptables_references(listing, f"{program} -t {table}", version)
+                    references += parse_iptables_references(listing, f"{program} -t {table}", version)
     return references
 
 
@@ -95,7 +95,7 @@ def find_broken_references(references: Sequence[PortReference], old: str, new: s
     ]
 
 
-def nftables_references(ruleset: Any) -> Iterator[PortReference]:
+def parse_nftables_references(ruleset: Any) -> Iterator[PortReference]:
     """Yield the references in the output of ``nft -j list ruleset``, which includes those of iptables-nft."""
     tables: dict[tuple[str, str], list[tuple[str, Any]]] = {}
     for entry in ruleset.get("nftables", ()):
@@ -106,34 +106,34 @@ def nftables_references(ruleset: Any) -> Iterator[PortReference]:
         sets = {f"@{item['name']}": item.get("elem", []) for kind, item in items if kind in ("set", "map")}
         rules = [item for kind, item in items if kind == "rule"]
         drops = any(item.get("policy") == "drop" for _kind, item in items)
-        if not drops and all(_action(rule) in ("", "accept") for rule in rules):
+        if not drops and all(_describe_action(rule) in ("", "accept") for rule in rules):
             continue
-        for rule in filter(_action, rules):
-            place = _place(f"nft list chain {family} {table} {rule['chain']}")
-            for need, names in _comparisons(rule["expr"], sets):
-                yield PortReference(place, need, names, _action(rule), _VERSIONS[family])
+        for rule in filter(_describe_action, rules):
+            place = _format_location(f"nft list chain {family} {table} {rule['chain']}")
+            for need, names in _find_port_comparisons(rule["expr"], sets):
+                yield PortReference(place, need, names, _describe_action(rule), _VERSIONS[family])
 
 
-def _action(rule: Any) -> str:
+def _describe_action(rule: Any) -> str:
     return " ".join(sorted({key for statement in rule["expr"] for key in statement} - _WITHOUT_EFFECT))
 
 
-def _comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[Need, frozenset[str]]]:
+def _find_port_comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[Need, frozenset[str]]]:
     """Yield the port names of each match, map and verdict map below a node."""
     if isinstance(node, list):
         for child in node:
-            yield from _comparisons(child, sets)
+            yield from _find_port_comparisons(child, sets)
     elif isinstance(node, dict):
         selector = node.get("left", node.get("key"))
         if isinstance(selector, dict):
-            for column, part in enumerate(_columns(selector)):
+            for column, part in enumerate(_split_concatenation(selector)):
                 if isinstance(part, dict) and (need := _KEYS.get(part.get("meta", {}).get("key"))):
-                    rows = map(_columns, _elements(node.get("right", node.get("data")), sets))
+                    rows = map(_split_concatenation, _expand_elements(node.get("right", node.get("data")), sets))
                     yield need, frozenset(str(row[column]) for row in rows if column < len(row))
-        yield from _comparisons(list(node.values()), sets)
+        yield from _find_port_comparisons(list(node.values()), sets)
 
 
-def _elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
+def _expand_elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
     """Yield a single value, or the keys of a set or map."""
     if isinstance(value, dict) and "set" in value:
         elements = value["set"] if isinstance(value["set"], list) else [value["set"]]
@@ -144,11 +144,11 @@ def _elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
         yield key["elem"]["val"] if isinstance(key, dict) and "elem" in key else key
 
 
-def _columns(value: Any) -> list[Any]:
+def _split_concatenation(value: Any) -> list[Any]:
     return list(value["concat"]) if isinstance(value, dict) and "concat" in value else [value]
 
 
-def iptables_references(listing: str, command: str, version: int) -> Iterator[PortReference]:
+def parse_iptables_references(listing: str, command: str, version: int) -> Iterator[PortReference]:
     """Yield the references in the output of ``iptables-save``."""
     for line in listing.splitlines():
         try:
@@ -160,10 +160,10 @@ def iptables_references(listing: str, command: str, version: int) -> Iterator[Po
         for option, need in _OPTIONS.items():
             if "-A" in options and option in options and action not in ("", "LOG", "NFLOG"):
                 names = frozenset({options[option].replace("+", "*")})
-                yield PortReference(_place(f"{command} -S {options['-A']}"), need, names, action, (version,))
+                yield PortReference(_format_location(f"{command} -S {options['-A']}"), need, names, action, (version,))
 
 
-def routing_references(listing: str, version: int) -> Iterator[PortReference]:
+def parse_routing_references(listing: str, version: int) -> Iterator[PortReference]:
     """Yield the rules in the output of ``ip rule`` that select by the incoming port, except the agent's own."""
     for options in (dict(pairwise(line.split())) for line in listing.splitlines()):
         if "iif" in options and options.get("fwmark") != f"{PROXY_MARK:#x}":
@@ -171,7 +171,7 @@ def routing_references(listing: str, version: int) -> Iterator[PortReference]:
             yield PortReference(f"ip -{version} rule", Need.INCOMING, names, options.get("lookup", ""), (version,))
 
 
-def socket_references(listing: str) -> Iterator[PortReference]:
+def parse_socket_references(listing: str) -> Iterator[PortReference]:
     """Yield the servers in the output of ``ss -lntu`` that listen on all addresses of one port."""
     for row in (line.split() for line in listing.splitlines()):
         if len(row) < 5:
@@ -183,8 +183,8 @@ def socket_references(listing: str) -> Iterator[PortReference]:
             yield PortReference(f"ss -lnp --{row[0]} sport {number}", Need.BOTH, frozenset({port}), "", versions)
 
 
-def _dnsmasq_references() -> Iterator[PortReference]:
-    for options in dnsmasq.running_configurations(Path("/proc")):
+def _read_dnsmasq_references() -> Iterator[PortReference]:
+    for options in dnsmasq.read_running_configurations(Path("/proc")):
         binds = "bind-interfaces" in options or "bind-dynamic" in options
         need = Need.ADDRESS if binds and "listen-address" not in options else Need.BOTH
         for option in ("interface", "except-interface"):
@@ -192,5 +192,5 @@ def _dnsmasq_references() -> Iterator[PortReference]:
                 yield PortReference(f"dnsmasq --{option}", need, frozenset(options[option]))
 
 
-def _place(text: str) -> str:
+def _format_location(text: str) -> str:
     return printable_only(text)[:120]

@@ -21,7 +21,7 @@ from ..core.values import Address
 from ..errors import ClusterError
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
-#: Addresses that are about to be tried are let in for so long, s.
+#: How long the table admits addresses that are about to be probed, s.
 PROBE_ADMISSION_S = 60.0
 
 #: Takes kind, severity, text and evidence of an event.
@@ -37,9 +37,9 @@ class Nftables(Protocol):
 
 
 class NftTable:
-    """Keeps the table up to date. Thread-safe.
+    """Maintains the agent's nftables table, which opens the cluster's ports only to the peer. Thread-safe.
 
-    :param wanted: False: there is none, and one that a former configuration has left is removed.
+    :param wanted: whether the table is enabled. If not, a leftover table is removed.
     """
 
     def __init__(self, wanted: bool, record: Record, kernel: Nftables | None = None) -> None:
@@ -71,7 +71,7 @@ class NftTable:
         return result if self.wanted else "switched off"
 
     def expect(self, addresses: Sequence[str]) -> None:
-        """Admit addresses that are about to be probed for a while, from the next :meth:`apply` on.
+        """Temporarily admit addresses that are about to be probed, from the next :meth:`apply` on.
 
         :param addresses: they come from the peer. Invalid entries are skipped.
         """
@@ -124,7 +124,7 @@ class NftTable:
         return "set again" if lost else "set" if body else "removed"
 
 
-def sources_of(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
+def list_peer_addresses(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
     """Return the other gateway's addresses in these revisions of the settings."""
     addresses = [
         peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)

@@ -76,7 +76,7 @@ class Peer:
 
 @dataclass(frozen=True)
 class Rule:
-    """Let one address reach one port of this gateway."""
+    """A firewall rule that lets one address reach one port of this gateway."""
 
     service: Service
     source: Address
@@ -157,9 +157,9 @@ def nftables(rules: Sequence[Rule]) -> str:
         "add table inet filter",
         "add chain inet filter input",
     ]
-    for rule in reversed(rules):  # insert prepends
+    for rule in reversed(rules):  # reversed, because nft's ``insert`` prepends
         lines.append(
-            f"insert rule inet filter input {_family(rule.source)} saddr {rule.source} "
+            f"insert rule inet filter input {_get_nft_family(rule.source)} saddr {rule.source} "
             f'{rule.service.protocol} dport {rule.service.port} accept comment "{_COMMENTS[rule.service.use]}"'
         )
     return "\n".join(lines) + "\n"
@@ -190,7 +190,7 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     let_in = [
         f"        {family} saddr {{ {', '.join(map(str, group))} }} accept"
         for family in ("ip", "ip6")
-        if (group := [address for address in addresses if _family(address) == family])
+        if (group := [address for address in addresses if _get_nft_family(address) == family])
     ]
     dropped = [
         f"        {protocol} dport {{ {', '.join(map(str, group))} }} drop" for protocol, group in closed.items()
@@ -212,5 +212,5 @@ def closes(service: Service) -> bool:
     return service.only_peer and service.use is not Use.CONNECTIONS
 
 
-def _family(address: Address) -> str:
+def _get_nft_family(address: Address) -> str:
     return "ip" if address.version == 4 else "ip6"

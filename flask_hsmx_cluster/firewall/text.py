@@ -25,7 +25,7 @@ def describe_rule_link(rule: RuleJson) -> str:
 
 
 def describe_firmware(report: FirewallReport) -> str:
-    """Return for which firmware the rules are."""
+    """Return a text that names the firmware versions to which the rules apply."""
     own = report["firmware"]
     peer = report["peer_firmware"]
     ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}

@@ -17,7 +17,7 @@ from . import text
 from .host_app import firewall_report
 from .rules import MOST_PEERS
 
-#: What the templates call. Hosts override templates, so these names stay.
+#: Functions that the templates call. Hosts override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
     use=text.describe_use,
     link=text.describe_rule_link,
@@ -28,7 +28,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the page and the request."""
+    """Register the firewall page and its REST endpoint."""
     blueprint.add_url_rule("/firewall", "firewall", firewall_page)
     blueprint.add_url_rule("/api/firewall", "api_get_firewall", api_get_firewall)
     add_menu_entry(MenuEntry(SETTINGS_MENU, 50, Sentence("Firewall rules"), "firewall"))
@@ -38,7 +38,7 @@ def register(blueprint: Blueprint) -> None:
 def firewall_page() -> PageResponse:
     """Show the rules, and findings about rules that allow more."""
     status = send(GetStatus())
-    peers = _requested_peers()
+    peers = _read_requested_peers()
     problem = None
     report = None
     try:
@@ -61,14 +61,14 @@ def firewall_page() -> PageResponse:
 
 @needs("view")
 def api_get_firewall() -> Response:
-    """Return the same as JSON."""
+    """Return the firewall rules and findings as JSON."""
     try:
-        return jsonify(firewall_report(_requested_peers()))
+        return jsonify(firewall_report(_read_requested_peers()))
     except ClusterError as error:
         return json_error(error)
 
 
-def _requested_peers() -> list[str]:
+def _read_requested_peers() -> list[str]:
     """Return the peer addresses from ``?peer=``, which may be repeated or hold a list."""
     addresses = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
     return [address[:64] for address in addresses[:MOST_PEERS]]

@@ -14,7 +14,7 @@ WATCH_INTERVAL_S = 60.0
 
 
 class InterfaceManager(Manager):
-    """Runs the two jobs, and turns the findings of the second into alarms."""
+    """Periodically restores the own addresses, and raises alarms about other programs that configure the ports."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster

@@ -27,7 +27,7 @@ from ..errors import Finding
 MAX_BYTES = 64 * 1024
 MAX_FILES = 256
 MAX_PROCESSES = 8192
-#: Characters of one manager's files that are searched for addresses.
+#: Maximum number of characters of one program's files that are searched for addresses.
 MAX_SEARCHED = 1024 * 1024
 #: Daemons, by their process name in the kernel (15 characters).
 _DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkManager"}
@@ -35,7 +35,7 @@ _DAEMONS = {"systemd-network": "systemd-networkd", "NetworkManager": "NetworkMan
 _NOT_MANAGED = {"", "unmanaged", "pending", "initialized", "linger"}
 _NETWORKD_DIRECTORIES = ("etc/systemd", "run/systemd", "usr/local/lib/systemd", "usr/lib/systemd", "lib/systemd")
 #: Files that list addresses of ports, by program.
-_LISTS = {
+_ADDRESS_FILES = {
     "netplan": ("etc/netplan/*.yaml", "run/netplan/*.yaml", "lib/netplan/*.yaml"),
     "ifupdown": ("etc/network/interfaces", "etc/network/interfaces.d/*"),
     "systemd-networkd": ("etc/systemd/network/*.network", "run/systemd/network/*.network"),
@@ -70,11 +70,11 @@ _CARRIER_REMEDIES = {
 class OtherManager:
     """A program that configures ports of this machine.
 
-    :param name: what people call it.
-    :param managed: the ports in question that it manages.
+    :param name: the program's display name.
+    :param managed: the examined ports that it manages.
     :param removes: of these, those from which it takes away addresses that it has not set.
     :param removes_routes: it takes away routes that it has not set.
-    :param lists: the addresses in question that stand in its files.
+    :param lists: the searched addresses that occur in its files.
     :param needs_carrier: the ports of links to the other gateway whose own address it sets only while they have a
         carrier, or for whose carrier it lets the machine's boot wait.
     """
@@ -96,22 +96,24 @@ def find_managers(
 ) -> list[OtherManager]:
     """Return the other programs that configure the network.
 
-    :param ports: the ports in question, by name, with their indices.
-    :param addresses: the addresses in question, without prefix length.
-    :param root: where the machine's files begin.
+    :param ports: the ports to examine, by name, with their indices.
+    :param addresses: the addresses to search for, without prefix length.
+    :param root: the root directory of the file system.
     :param links: ports of links between the gateways, by name, with their indices.
     :param ends: the links' addresses; only ports whose files list one of them are looked at.
     """
-    lists = {name: _find_listed_addresses(root, patterns, addresses) for name, patterns in _LISTS.items()}
-    running = _running_daemons(root)
-    init_ports = _ports_of_init(root)
+    lists = {name: _find_listed_addresses(root, patterns, addresses) for name, patterns in _ADDRESS_FILES.items()}
+    running = _find_running_daemons(root)
+    init_ports = _list_init_namespace_ports(root)
     ports = {name: index for name, index in ports.items() if name in init_ports}
     links = {name: index for name, index in links.items() if name in init_ports}
     managers = []
     if "systemd-networkd" in running:
-        managed = {name: file for name, index in ports.items() if (file := _networkd_file(root, index)) is not None}
+        managed = {
+            name: file for name, index in ports.items() if (file := _find_networkd_file(root, index)) is not None
+        }
         removes = tuple(name for name, file in managed.items() if not _keeps_foreign_addresses(root, file))
-        routes = _read_option(_config_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
+        routes = _read_option(_read_config_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
         managers.append(
             OtherManager(
                 "systemd-networkd",
@@ -123,16 +125,16 @@ def find_managers(
             )
         )
     if "NetworkManager" in running:
-        managed_here = tuple(name for name, index in ports.items() if _network_manager_has(root, index))
+        managed_here = tuple(name for name, index in ports.items() if _is_managed_by_network_manager(root, index))
         waits = (
             ()
             if _ignores_carrier(root)
-            else tuple(name for name, index in links.items() if _network_manager_has(root, index))
+            else tuple(name for name, index in links.items() if _is_managed_by_network_manager(root, index))
         )
         managers.append(
             OtherManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
         )
-    installed = {name for name, patterns in _LISTS.items() if any(True for _ in _find_files(root, patterns))}
+    installed = {name for name, patterns in _ADDRESS_FILES.items() if any(True for _ in _find_files(root, patterns))}
     managers += [
         OtherManager(name, lists=listed)
         for name, listed in lists.items()
@@ -141,8 +143,8 @@ def find_managers(
     return managers
 
 
-def _running_daemons(root: Path) -> set[str]:
-    """Return which daemons run. Their processes are seen where /proc hides none; else their control groups are."""
+def _find_running_daemons(root: Path) -> set[str]:
+    """Return the running network daemons. They are found by process, or by control group if /proc hides processes."""
     names = set()
     for entry in islice(_list_directory(root / "proc"), MAX_PROCESSES):
         if entry.name.isdecimal() and (daemon := _DAEMONS.get(_read_text(f"{entry.path}/comm").strip())):
@@ -153,36 +155,36 @@ def _running_daemons(root: Path) -> set[str]:
     return names
 
 
-def _ports_of_init(root: Path) -> set[str]:
+def _list_init_namespace_ports(root: Path) -> set[str]:
     """Return the ports of PID 1. The daemons do not manage other network namespaces."""
     lines = _read_text(root / "proc/1/net/dev").splitlines()
     return {line.partition(":")[0].strip() for line in lines if ":" in line}
 
 
-def _networkd_file(root: Path, index: int) -> str | None:
-    """Return by which file networkd manages a port; None if it does not."""
+def _find_networkd_file(root: Path, index: int) -> str | None:
+    """Return the file with which systemd-networkd manages a port; None if the port is unmanaged."""
     link_state = dict(_parse_assignments(_read_text(root / f"run/systemd/netif/links/{index}")))
     return None if link_state.get("ADMIN_STATE", "") in _NOT_MANAGED else link_state.get("NETWORK_FILE", "")
 
 
 def _keeps_foreign_addresses(root: Path, file: str) -> bool:
     """Return whether networkd leaves addresses alone that it has not set, on ports of this file."""
-    return _read_option(_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
+    return _read_option(_read_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
 
 
-def _network_file(root: Path, file: str) -> list[str]:
+def _read_network_file(root: Path, file: str) -> list[str]:
     """Return a .network file and its drop-ins; nothing, if the path is that of another kind of file."""
     path = Path(file)
     if path.parent.name != "network" or path.parent.parent.name != "systemd" or path.suffix != ".network":
         return []
     main = "" if ".." in path.parts else _read_text(root / file.lstrip("/"))
-    return [main, *_config_parts(root, f"network/{path.name}")[1:]]
+    return [main, *_read_config_parts(root, f"network/{path.name}")[1:]]
 
 
 def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bool:
     """Return whether networkd sets a link's address only with a carrier, or lets the boot wait for that."""
-    texts = _network_file(root, _networkd_file(root, index) or "")
-    if not _addresses_in("\n".join(texts), {ip_address(end): end for end in ends}):
+    texts = _read_network_file(root, _find_networkd_file(root, index) or "")
+    if not _find_addresses_in_text("\n".join(texts), {ip_address(end): end for end in ends}):
         return False
     early = _read_option(texts, "Network", "ConfigureWithoutCarrier") in _TRUE
     keeps = _read_option(texts, "Network", "IgnoreCarrierLoss") not in _FALSE
@@ -199,7 +201,7 @@ def _ignores_carrier(root: Path) -> bool:
     return any(re.search(r"^\s*ignore-carrier\s*=\s*(?!no|false|0)\S", text, re.MULTILINE) for text in texts)
 
 
-def _config_parts(root: Path, name: str) -> list[str]:
+def _read_config_parts(root: Path, name: str) -> list[str]:
     """Return a networkd file and its drop-ins in the order applied. For equal names the first directory wins."""
     main = next((text for folder in _NETWORKD_DIRECTORIES if (text := _read_text(root / folder / name))), "")
     parts: dict[str, Path] = {}
@@ -222,7 +224,7 @@ def _read_option(texts: Sequence[str], section: str, key: str) -> str:
     return value
 
 
-def _network_manager_has(root: Path, index: int) -> bool:
+def _is_managed_by_network_manager(root: Path, index: int) -> bool:
     return _read_option([_read_text(root / f"run/NetworkManager/devices/{index}")], "device", "managed") in _TRUE
 
 
@@ -234,11 +236,11 @@ def _find_listed_addresses(root: Path, patterns: Sequence[str], addresses: Colle
     for path in _find_files(root, patterns):
         text = _read_text(path)[:budget]
         budget -= len(text)
-        listed |= dict.fromkeys(_addresses_in(text, wanted))
+        listed |= dict.fromkeys(_find_addresses_in_text(text, wanted))
     return tuple(listed)
 
 
-def _addresses_in(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
+def _find_addresses_in_text(text: str, wanted: Mapping[IPv4Address | IPv6Address, str]) -> Iterable[str]:
     """Return the addresses that occur in a text, in the notation of ``wanted``."""
     addresses: dict[str, None] = {}
     for line in text.splitlines():
@@ -269,7 +271,7 @@ def _list_directory(folder: Path) -> Iterator[os.DirEntry[str]]:
     try:
         with os.scandir(folder) as entries:
             yield from entries
-    except (OSError, ValueError):  # a name with a NUL in it
+    except (OSError, ValueError):  # ValueError: the path contains a NUL
         return
 
 

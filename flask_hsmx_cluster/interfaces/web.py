@@ -24,7 +24,7 @@ def api_interfaces() -> Response:
     """Return the configured and the current addresses of both gateways."""
     try:
         return jsonify(
-            build_report(require_formed(send(GetSettings())), page.ports(), *interface_edit.ask_peer_ports(send))
+            build_report(require_formed(send(GetSettings())), page.ports(), *interface_edit.fetch_peer_ports(send))
         )
     except ClusterError as error:
         return json_error(error)

@@ -20,19 +20,19 @@ from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing, rules
 from ..settings.api import GetSettings, SaveSettings
-from ..settings.client import Send, if_formed
+from ..settings.client import Send, get_if_formed
 from . import edit
-from .alias_table import ROW_LINES, SEPARATORS, Header, cells, find_header, is_prefix, may_end_a_range
+from .alias_table import MAX_ROW_LINES, SEPARATORS, Header, find_header, is_prefix, may_end_a_range, split_cells
 from .api import MAX_LIST, ImportResult, ListedAlias
 
 #: Longest line, characters.
 MAX_LINE = 2000
 MAX_LINES = 10_000
 #: Longest file, bytes: no character takes more than four.
-MAX_FILE = 4 * MAX_LIST
-#: Mistakes reported for one list.
+MAX_FILE_SIZE = 4 * MAX_LIST
+#: Maximum number of errors that are reported for one list.
 MAX_REPORTED = 10
-#: Comments, rules, empty rows, the fence of a code block, and Excel's separator hint.
+#: Lines to skip: comments, horizontal rules, empty rows, code fences, and Excel's separator hint.
 _IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
 #: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
 _REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (?P<leads>to|->))\W*$", re.IGNORECASE)
@@ -55,7 +55,7 @@ _LIKE_A_LENGTH = re.compile(
 
 @dataclass
 class AliasList:
-    """A parsed list.
+    """A parsed list of IP aliases.
 
     :param rows: the aliases as entries of the settings; ``lines``: their line numbers.
     :param left_out: messages about ignored titles and columns.
@@ -69,8 +69,8 @@ class AliasList:
         """Return the aliases with their line numbers."""
         return [{**row, "line": line} for row, line in zip(self.rows, self.lines, strict=True)]
 
-    def by_line(self, findings: Iterable[Finding], before: SettingsJson) -> list[Finding]:
-        """Return findings of the rules or the agent, each with the line that it is about.
+    def add_line_numbers(self, findings: Iterable[Finding], before: SettingsJson) -> list[Finding]:
+        """Return validation findings, each with the line of the list that it refers to.
 
         :param before: the settings to which the list is added.
         """
@@ -83,15 +83,15 @@ class AliasList:
         ]
 
 
-def decoded(data: bytes) -> str:
+def decode_file(data: bytes) -> str:
     """Return the text of a file in UTF-8, or in UTF-16 as Windows writes it.
 
     :raises ClusterError: it is too long, or in a code page, which could only be guessed.
     """
-    if len(data) > MAX_FILE:
-        raise _too_long_error()
+    if len(data) > MAX_FILE_SIZE:
+        raise _build_too_long_error()
     try:
-        if b"\0" in data[:2]:  # UTF-16 without its mark
+        if b"\0" in data[:2]:  # UTF-16 without a byte order mark
             return data.decode("utf-16-le" if data[0] else "utf-16-be")
         return data.decode("utf-16" if data[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE) else "utf-8")
     except UnicodeDecodeError as error:
@@ -101,7 +101,7 @@ def decoded(data: bytes) -> str:
         ) from None
 
 
-def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
+def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     """Read a list: on each line an address or a range and a note, or a table with a header.
 
     :param port: the default port.
@@ -109,7 +109,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
     :raises ChecksFailed: names the lines that are wrong.
     """
     lines = _split_lines(text)
-    port = parsing.port(port, ports)
+    port = parsing.resolve_port_name(port, ports)
     headers = _find_headers(lines)
     alias_list = AliasList()
     header = None
@@ -131,7 +131,7 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
                 alias_list.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
                 continue
             if header and header.separator:
-                row, taken = cells(lines[at : at + ROW_LINES], header.separator)
+                row, taken = split_cells(lines[at : at + MAX_ROW_LINES], header.separator)
                 next_row = at + taken
                 parsed, note = header.read(row, ports)
             else:
@@ -150,14 +150,14 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
                         )
                     ],
                 )
-            rows = edit.aliases(parsed, parsed.port or port, note, ports)
+            rows = edit.build_aliases(parsed, parsed.port or port, note, ports)
         except ValueError as error:
-            errors.append(_line_finding(at, line, str(error)))
+            errors.append(_build_line_finding(at, line, str(error)))
             continue
         alias_list.rows += rows
         alias_list.lines += [at + 1] * len(rows)
     if errors or not alias_list.rows:
-        raise _refusal_error(errors)
+        raise _build_list_error(errors)
     if len(alias_list.left_out) > MAX_REPORTED:
         alias_list.left_out[MAX_REPORTED:] = [
             _("Further items ignored: %(n)s.", n=len(alias_list.left_out) - MAX_REPORTED)
@@ -167,10 +167,12 @@ def read(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
 
 def _split_lines(text: str) -> list[str]:
     if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
-        raise _too_long_error()
+        raise _build_too_long_error()
     for at, line in enumerate(lines):
         if len(line) > MAX_LINE:
-            raise _refusal_error([_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))])
+            raise _build_list_error(
+                [_build_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))]
+            )
     return lines
 
 
@@ -179,25 +181,28 @@ def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
     headers: dict[int, Header] = {}
     begun = False
     for at, line in enumerate(lines):
-        if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, "#;IP;Note" numbers its rows
+        if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, but "#;IP;Note" is a header
             continue
-        if parsing.address_in(line):
+        if parsing.find_address(line):
             begun = begun or not _is_title(line)
         elif header := find_header(line):
             if not begun:
                 headers = {at: header}
-            elif len(set(header.kinds) - {""}) > 1:  # else a row that lacks its address, with the note "Alias 3"
+            elif len(set(header.kinds) - {""}) > 1:  # with one known column it may be a data row, such as "Alias 3"
                 headers[at] = header
     return headers
 
 
 def _is_title(line: str) -> bool:
     """Return whether a line above the header is a title. It may name a network: "Aliases in 10.0.0.0/24"."""
-    return not parsing.address_in(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
+    return not parsing.find_address(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
 def _find_first_row(lines: Sequence[str]) -> int:
-    """Return where the rows of a list without a header begin. A mistyped address or a host name is no title."""
+    """Return the index of the first data row of a list without a header.
+
+    A mistyped address or host name is no title.
+    """
     rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
     return next(rows, 0)
 
@@ -209,7 +214,7 @@ def _read_title(line: str, header: Header | None, port: str, ports: Collection[s
     """
     title = parsing.tidy(line).strip(',;" ')
     kinds = header.kinds if header else []
-    names = {parsing.port(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
+    names = {parsing.resolve_port_name(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
     other_port = "port" not in kinds and any(name in ports for name in names - {port})
     if other_port or ("prefix" not in kinds and re.search(r"(?<![\w:])/ ?[0-9]{1,3}\b", title)):
         raise ValueError(_("A title sets no interface or prefix length. Write them in each row, and remove the title."))
@@ -226,7 +231,7 @@ def _is_ignored(line: str, header: Header | None) -> bool:
 def _reorder_columns(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
     plain = parsing.tidy(line)
-    if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.address_in(plain):
+    if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.find_address(plain):
         raise ValueError(
             _(
                 "The number after the comma is ambiguous. Write a prefix length after a slash, and each "
@@ -235,7 +240,7 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
         )
     separator = next((char for char in line.strip() if char in SEPARATORS), ",")
     try:
-        (address, *rest), _taken = cells([line.strip()], separator)
+        (address, *rest), _taken = split_cells([line.strip()], separator)
         parsed = parsing.parse_address(address)
     except ValueError:  # the separator is a part of the note
         return plain
@@ -246,9 +251,9 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
             note.append(cell)
         elif is_prefix(cell):
             address += f" {cell}"
-        elif not (port or parsed.port) and parsing.port(cell, ports) in ports:
-            port = f"@{parsing.port(cell, ports)}"
-        elif port and parsing.port(cell, ports) in ports:
+        elif not (port or parsed.port) and parsing.resolve_port_name(cell, ports) in ports:
+            port = f"@{parsing.resolve_port_name(cell, ports)}"
+        elif port and parsing.resolve_port_name(cell, ports) in ports:
             raise ValueError(
                 _("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=port[1:], other=cell)
             )
@@ -259,16 +264,16 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
 
 def _parse_line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
     """Return the address of a plain line, and its note."""
-    listed = line.removeprefix(f"{edit.kind('aliases')} ")
-    if listed != line:  # as `network list` prints it
-        parsed, rest = parsing.take(listed)
+    listed = line.removeprefix(f"{edit.get_entry_keyword('aliases')} ")
+    if listed != line:  # the line is in the format of `network list`
+        parsed, rest = parsing.parse_leading_address(listed)
         name, _blank, note = rest.partition(" ")
-        return replace(parsed, port=parsing.port_of(parsed, name, ports)), note
-    if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.address_in(line):
+        return replace(parsed, port=parsing.resolve_address_port(parsed, name, ports)), note
+    if not re.match(r"\[?([0-9]|[0-9a-fA-F]*:)", line) and parsing.find_address(line):
         raise ValueError(_("Begin the line with its address, or name the columns in a header: note;address;interface."))
-    parsed, rest = parsing.take(line)
+    parsed, rest = parsing.parse_leading_address(line)
     name, _blank, after = re.sub(r"^(dev|on|port) ", "", rest).partition(" ")
-    name = parsing.port(name.rstrip(",;"), ports)
+    name = parsing.resolve_port_name(name.rstrip(",;"), ports)
     if not parsed.port and name in ports and (port in ("", name) or not after):
         parsed = replace(parsed, port=name)
         rest = after
@@ -289,7 +294,9 @@ def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, por
     if match and parsed.prefix is None and (length := int(match[1] or match[2])) <= parsed.first.max_prefixlen:
         return _("If %(n)s is the prefix length, write /%(n)s.", n=length)
     tokens = [] if parsed.port else re.findall(r"\w[\w.-]*", note)
-    for name in (parsing.port(word, ports) for word in tokens[:2] + tokens[-1:] + re.findall(r"@ ([\w.-]+)", note)):
+    for name in (
+        parsing.resolve_port_name(word, ports) for word in tokens[:2] + tokens[-1:] + re.findall(r"@ ([\w.-]+)", note)
+    ):
         if name != (parsed.port or port) and (name in ports or _LIKE_A_PORT.fullmatch(name)):
             return _("If %(port)s is the interface, write @%(port)s after the address.", port=name[:40])
     return ""
@@ -297,7 +304,7 @@ def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, por
 
 def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
     """Return an address in a note that may be meant as an alias, or an empty string."""
-    while second := parsing.address_in(note):
+    while second := parsing.find_address(note):
         before, _second, note = note.partition(second)
         refers = _REFERS.search(before)
         if not refers or (refers["leads"] and may_end_a_range(parsed, second)):
@@ -305,7 +312,7 @@ def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
     return ""
 
 
-def _line_finding(at: int, line: str, why: str) -> Finding:
+def _build_line_finding(at: int, line: str, why: str) -> Finding:
     return Finding(
         "malformed",
         _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
@@ -314,7 +321,7 @@ def _line_finding(at: int, line: str, why: str) -> Finding:
     )
 
 
-def _refusal_error(errors: Sequence[Finding]) -> ChecksFailed:
+def _build_list_error(errors: Sequence[Finding]) -> ChecksFailed:
     reported = list(errors[:MAX_REPORTED])
     if len(errors) > MAX_REPORTED:
         more = ngettext("1 more line is wrong.", "%(n)s more lines are wrong.", len(errors) - MAX_REPORTED)
@@ -325,12 +332,12 @@ def _refusal_error(errors: Sequence[Finding]) -> ChecksFailed:
     )
 
 
-def _too_long_error() -> ChecksFailed:
+def _build_too_long_error() -> ChecksFailed:
     text = _("The list is too long: more than %(n)s characters or %(lines)s lines.", n=MAX_LIST, lines=MAX_LINES)
     return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
 
 
-def add(
+def import_alias_list(
     send: Send,
     lines: str = "",
     port: str = "",
@@ -342,11 +349,11 @@ def add(
     :param confirm_within_s: save on trial.
     :raises ClusterError: nothing was added.
     """
-    current = if_formed(send(GetSettings()))
+    current = get_if_formed(send(GetSettings()))
     if current is None:
         raise RequestRefused(_("This gateway is not in a cluster."), _("Create or join a cluster first."))
     ports = send(ListPorts())["ports"]
-    alias_list = read(lines, port, {own["name"] for own in ports})
+    alias_list = parse_alias_list(lines, port, {own["name"] for own in ports})
     wanted = edit.add_aliases(current["settings"], alias_list.rows)
     request = SaveSettings(settings=wanted, base_revision=current["revision"])
     if confirm_within_s is not None:  # an older agent refuses the argument
@@ -357,8 +364,8 @@ def add(
             raise ChecksFailed(findings)
         saved = None if dry_run else send(request)
     except ChecksFailed as error:
-        raise ChecksFailed(alias_list.by_line(error.findings, current["settings"])) from None
-    warnings = alias_list.by_line(
+        raise ChecksFailed(alias_list.add_line_numbers(error.findings, current["settings"])) from None
+    warnings = alias_list.add_line_numbers(
         (finding for finding in findings if finding.field.startswith("aliases")), current["settings"]
     )
     result: ImportResult = {

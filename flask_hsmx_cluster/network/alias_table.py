@@ -12,8 +12,8 @@ from ..core.i18n.translate import gettext as _
 from ..settings import parsing
 
 SEPARATORS = "\t;,|"
-#: Lines that a row may span if a quoted cell has line breaks.
-ROW_LINES = 8
+#: Maximum number of lines that a row may span if a quoted cell has line breaks.
+MAX_ROW_LINES = 8
 #: Column names by kind of content, reduced to lower-case letters; in English, German, French and Dutch.
 _COLUMNS = {
     "address": "(public|external|virtual|alias|from|start(ing)?|first)?(ipv?)?"
@@ -44,7 +44,7 @@ class Header:
 
     @property
     def unknown(self) -> list[str]:
-        """The names of the columns that are left out."""
+        """The names of the unrecognised columns, which the import ignores."""
         return [name for name, kind in zip(self.names, self.kinds, strict=False) if name and not kind]
 
     def read(self, row: Sequence[str], ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
@@ -56,14 +56,14 @@ class Header:
             raise ValueError(
                 _("The row has more cells than the header. If a note contains the separator, put the note in quotes.")
             )
-        # A subnet's column holds netmasks, or else networks, names or numbers.
+        # A column named "subnet" may hold netmasks, but also networks, names or numbers.
         kinds = [
             kind if kind != "subnet" else "prefix" if is_prefix(cell) else ""
             for kind, cell in zip(self.kinds, row, strict=False)
         ]
         by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
         for name, kind, cell in zip(self.names, kinds, row, strict=False):
-            if not name and parsing.address_in(cell) and not is_prefix(cell):
+            if not name and parsing.find_address(cell) and not is_prefix(cell):
                 raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
             if cell and cell != "-":
                 by_kind[kind].append(cell)
@@ -74,7 +74,7 @@ class Header:
             + "".join(f" /{cell.removeprefix('/')}" for cell in by_kind["prefix"])
         )
         for cell in by_kind["port"]:
-            parsed = replace(parsed, port=parsing.port_of(parsed, cell, ports))
+            parsed = replace(parsed, port=parsing.resolve_address_port(parsed, cell, ports))
         port_cell = self.kinds.index("address") + 1
         for at, (name, kind, cell) in enumerate(zip(self.names, kinds, row, strict=False)):
             number = cell.removesuffix(".0")
@@ -86,9 +86,9 @@ class Header:
                     _("%(cell)s may be the end of a range. Name its column last, or remove it.", cell=cell)
                 )
         for cell in by_kind[""] + by_kind["note"]:
-            if parsed.prefix is None and is_prefix(cell.removeprefix(parsing.address_in(cell)) or cell):
+            if parsed.prefix is None and is_prefix(cell.removeprefix(parsing.find_address(cell)) or cell):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
-            if not parsed.port and parsing.port(cell, ports) in ports:
+            if not parsed.port and parsing.resolve_port_name(cell, ports) in ports:
                 raise ValueError(_("%(cell)s is an interface. Put it in a column named interface.", cell=cell))
         return parsed, "".join(by_kind["note"])
 
@@ -97,12 +97,12 @@ def find_header(line: str) -> Header | None:
     """Parse a line without addresses as a header. Return None unless it names an address column."""
     separator = max(SEPARATORS, key=line.count)
     try:
-        names, _lines = cells([line], separator)
+        names, _lines = split_cells([line], separator)
     except ValueError:
         return None
-    kinds = [_column_kind(name) for name in names]
+    kinds = [_classify_column(name) for name in names]
     if len(names) == 1:  # blanks do not separate columns: the lines below are parsed by content
-        column_kinds = [_column_kind(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
+        column_kinds = [_classify_column(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
         return (
             Header("", [], column_kinds)
             if kinds == ["address"] or (all(column_kinds) and "address" in column_kinds)
@@ -114,15 +114,15 @@ def find_header(line: str) -> Header | None:
     return Header(separator, names, kinds) if "address" in kinds else None
 
 
-def cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
+def split_cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
     """Return the normalised cells of the first row, and the number of lines that it spans.
 
     :raises ValueError: a quotation mark would swallow other rows.
     """
-    # Only a cell that is never closed makes the reader ask for the empty line at the end.
+    # The CSV reader consumes the appended empty line only if a quoted cell is never closed.
     reader = csv.reader((f"{line}\n" for line in (*lines, "")), delimiter=separator, skipinitialspace=True)
     row = next(reader)
-    if reader.line_num > len(lines) or any(parsing.address_in(cell.partition("\n")[2]) for cell in row):
+    if reader.line_num > len(lines) or any(parsing.find_address(cell.partition("\n")[2]) for cell in row):
         raise ValueError(_("A quotation mark is not closed on this line."))
     return [parsing.tidy(cell) for cell in row], reader.line_num
 
@@ -133,7 +133,7 @@ def is_prefix(cell: str) -> bool:
 
 
 def may_end_a_range(parsed: parsing.ParsedAddress, text: str) -> bool:
-    """Return whether a text is an address a little above a single one."""
+    """Return whether a text is an address slightly above ``parsed``, and so may be meant as the end of a range."""
     try:
         other = ip_address(text)
     except ValueError:
@@ -142,6 +142,6 @@ def may_end_a_range(parsed: parsing.ParsedAddress, text: str) -> bool:
     return alike and 0 < int(other) - int(parsed.first) < 256
 
 
-def _column_kind(name: str) -> str:
+def _classify_column(name: str) -> str:
     match = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
     return match.lastgroup or "" if match else ""

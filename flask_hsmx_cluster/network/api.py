@@ -23,7 +23,7 @@ class ListedAlias(AliasJson):
 
 
 class ImportResult(SaveDetails):
-    """``left_out`` names the ignored titles and columns. A dry run has neither ``revision`` nor ``delivered``."""
+    """The result of an import. ``left_out`` names ignored titles and columns. A dry run has no ``revision``."""
 
     aliases: list[ListedAlias]
     left_out: list[str]

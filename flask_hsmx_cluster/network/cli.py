@@ -30,7 +30,7 @@ from ..settings import interface_edit as interfaces_edit
 from ..settings import parsing
 from ..settings.cli_options import confirm_option
 from ..settings.cli_saving import SettingsInForce, list_port_names, print_saved, print_unconfirmed, save_change
-from ..settings.client import peer_id_of
+from ..settings.client import get_peer_id
 from . import alias_import, edit
 from . import text as advertising
 from .api import ImportResult
@@ -48,7 +48,7 @@ def network() -> None:
     """
 
 
-#: A shell splits ``10.0.0.7 255.255.255.0``: the arguments are put together again.
+#: Collects extra arguments, so that ``10.0.0.7 255.255.255.0`` can be joined again after the shell has split it.
 _more_arguments = click.argument("more", nargs=-1, metavar="")
 
 
@@ -56,7 +56,7 @@ _more_arguments = click.argument("more", nargs=-1, metavar="")
 @click.option("--filter", "text", default="", help="List only entries that contain this text.")
 def _list(text: str) -> Output:
     """List networks, aliases and routes."""
-    entries = edit.entries(SettingsInForce().settings, text)
+    entries = edit.list_entries(SettingsInForce().settings, text)
     return Output({"entries": [vars(entry) for entry in entries]}, lambda _reply: _print_entries(entries))
 
 
@@ -66,8 +66,8 @@ def _print_entries(entries: list[edit.Entry]) -> None:
     for entry in entries:
         _print_entry(entry)
         if entry.advertise:
-            progress = advertising.state(advertisements.get(entry.port))
-            kind = advertising.kind(entry.advertise)
+            progress = advertising.describe_advertisement_state(advertisements.get(entry.port))
+            kind = advertising.describe_advertisement_mode(entry.advertise)
             echo(_CONTINUATION_INDENT + _("router advertisements: %(kind)s; %(state)s", kind=kind, state=progress))
     if not entries:
         echo(_("No entries."))
@@ -87,7 +87,7 @@ def add(address: str, port: str, more: tuple[str, ...], name: str, advertise: st
     """
     address, port = _split_address_and_port(address, port, *more)
     row = _parse_argument(
-        "networks.address", lambda: edit.network(address, port, name, advertise or "", dns, list_port_names())
+        "networks.address", lambda: edit.parse_network(address, port, name, advertise or "", dns, list_port_names())
     )
     return save_change(lambda settings: edit.add_networks(settings, [row]))
 
@@ -105,7 +105,7 @@ def advertise(address: str, kind: str, dns: str) -> Output:
     mode = "" if kind == "none" else kind
     return save_change(
         lambda settings: _parse_argument(
-            "networks.advertise", lambda: edit.with_advertisements(settings, address, mode, dns)
+            "networks.advertise", lambda: edit.set_advertisements(settings, address, mode, dns)
         )
     )
 
@@ -122,7 +122,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Outp
     """
     address, port = _split_address_and_port(address, port, *more)
     rows = _parse_argument(
-        "aliases.address", lambda: edit.aliases(parsing.parse_address(address), port, note, list_port_names())
+        "aliases.address", lambda: edit.build_aliases(parsing.parse_address(address), port, note, list_port_names())
     )
     return save_change(lambda settings: edit.add_aliases(settings, rows))
 
@@ -138,13 +138,13 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: in
     Each line is ADDRESS[-LAST][/PREFIX][@INTERFACE] and an optional note. A netmask can replace the prefix. FILE can
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
-    result = alias_import.add(send, _read_text(file), port, dry_run, confirm_within)
+    result = alias_import.import_alias_list(send, _read_text(file), port, dry_run, confirm_within)
     return Output(result, _print_import_preview if dry_run else _print_imported)
 
 
 def _print_import_preview(result: ImportResult) -> None:
     echo(ngettext("1 IP alias would be added:", "%(n)s IP aliases would be added:", len(result["aliases"])))
-    for entry in edit.alias_entries(result["aliases"]):
+    for entry in edit.build_alias_entries(result["aliases"]):
         _print_entry(entry)
     _print_import_warnings(result)
 
@@ -180,7 +180,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> O
     arguments = [destination, via, *more]
     target = " ".join(arguments[:-1]).removesuffix(" via")
     router = arguments[-1]
-    row = _parse_argument("routes.destination", lambda: edit.route(target, router, port, list_port_names()))
+    row = _parse_argument("routes.destination", lambda: edit.parse_route(target, router, port, list_port_names()))
     return save_change(lambda settings: edit.add_routes(settings, [row]))
 
 
@@ -196,9 +196,9 @@ def remove(names: tuple[str, ...]) -> Output:
         names = tuple(
             line
             for line in _read_text(sys.stdin.buffer).splitlines()
-            if not line.startswith(_CONTINUATION_INDENT) or parsing.address_in(parsing.tidy(line).partition(" ")[0])
+            if not line.startswith(_CONTINUATION_INDENT) or parsing.find_address(parsing.tidy(line).partition(" ")[0])
         )
-    return save_change(lambda settings: edit.removed(settings, names))
+    return save_change(lambda settings: edit.remove_entries(settings, names))
 
 
 @subcommand(network)
@@ -208,7 +208,7 @@ def interfaces() -> Output:
     Compares the settings with the addresses that the gateways currently have.
     """
     current = SettingsInForce().reply
-    report = build_report(current, send(ListPorts())["ports"], *interfaces_edit.ask_peer_ports(send))
+    report = build_report(current, send(ListPorts())["ports"], *interfaces_edit.fetch_peer_ports(send))
     return Output(report, _print_interfaces)
 
 
@@ -237,15 +237,15 @@ def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bo
 
     Without addresses, the GATEWAY's own network configuration manages INTERFACE.
     """
-    parsed = _parse_argument(f"interfaces.{port}", lambda: interfaces_edit.addresses(" ".join(addresses)))
+    parsed = _parse_argument(f"interfaces.{port}", lambda: interfaces_edit.parse_addresses(" ".join(addresses)))
     current = SettingsInForce()
     node_ids = {node["name"]: node["node_id"] for node in current.settings["nodes"]}
     if gateway not in node_ids:
         text = _("No gateway is called %(name)s.", name=gateway)
         remedy = _("Use one of these names: %(names)s.", names=", ".join(node_ids))
         raise ChecksFailed([Finding("malformed", text, remedy)])
-    port = parsing.port(port, list_port_names())
-    return current.save(interfaces_edit.with_addresses(current.settings, port, {node_ids[gateway]: parsed}, apart))
+    port = parsing.resolve_port_name(port, list_port_names())
+    return current.save(interfaces_edit.replace_addresses(current.settings, port, {node_ids[gateway]: parsed}, apart))
 
 
 @subcommand(network)
@@ -255,18 +255,18 @@ def fetch_interfaces() -> Output:
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
     current = SettingsInForce()
-    peer_ports, error = interfaces_edit.ask_peer_ports(send)
+    peer_ports, error = interfaces_edit.fetch_peer_ports(send)
     if error is not None:
         raise error
     report = build_report(current.reply, send(ListPorts())["ports"], peer_ports)
-    peer_id = peer_id_of(current.reply)
+    peer_id = get_peer_id(current.reply)
     changed = current.settings
     filled = {}
     for row in report["interfaces"]:
         if not row["other"] and (peer_addresses := report["fetched"].get(row["port"])):
             filled[row["port"]] = peer_addresses
             by_node = {current.node_id: list(row["mine"]), peer_id: peer_addresses}
-            changed = interfaces_edit.with_addresses(changed, row["port"], by_node)
+            changed = interfaces_edit.replace_addresses(changed, row["port"], by_node)
     if not wants_json():
         for text in report["unmatched"]:
             echo(f"! {text}")
@@ -278,7 +278,7 @@ def fetch_interfaces() -> Output:
 
 
 def _print_entry(entry: edit.Entry) -> None:
-    echo(f"{edit.kind(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
+    echo(f"{edit.get_entry_keyword(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
 
 
 def _split_address_and_port(*arguments: str) -> tuple[str, str]:
@@ -295,7 +295,7 @@ def _split_address_and_port(*arguments: str) -> tuple[str, str]:
 
 def _read_text(file: IO[bytes]) -> str:
     try:
-        return alias_import.decoded(file.read(alias_import.MAX_FILE + 1))
+        return alias_import.decode_file(file.read(alias_import.MAX_FILE_SIZE + 1))
     except OSError as error:
         raise RequestRefused(
             _("The file cannot be read: %(why)s.", why=cause_of(error)), _("Check the file name and its permissions.")

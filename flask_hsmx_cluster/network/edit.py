@@ -54,18 +54,18 @@ class Entry:
         return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
 
 
-def kind(key: str) -> str:
-    """Return the word with which the command line begins an entry."""
+def get_entry_keyword(key: str) -> str:
+    """Return the keyword that starts an entry's line in ``network list``."""
     return {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}[key]
 
 
-def entries(settings: SettingsJson, text: str = "") -> list[Entry]:
+def list_entries(settings: SettingsJson, text: str = "") -> list[Entry]:
     """Return the entries that contain a text, in the order of the settings."""
     all_entries = [
         *(
             Entry(
                 "networks",
-                _host(row["address"]),
+                _strip_prefix_length(row["address"]),
                 row["address"],
                 row["port"],
                 row.get("name", ""),
@@ -74,7 +74,7 @@ def entries(settings: SettingsJson, text: str = "") -> list[Entry]:
             )
             for row in settings.get("networks", [])
         ),
-        *alias_entries(settings.get("aliases", [])),
+        *build_alias_entries(settings.get("aliases", [])),
         *(
             Entry("routes", row["destination"], row["destination"], row.get("port") or "", row["via"])
             for row in settings.get("routes", [])
@@ -88,11 +88,14 @@ def entries(settings: SettingsJson, text: str = "") -> list[Entry]:
     )
 
 
-def alias_entries(rows: Sequence[AliasJson]) -> list[Entry]:
-    return [Entry("aliases", _host(row["address"]), row["address"], row["port"], row.get("note", "")) for row in rows]
+def build_alias_entries(rows: Sequence[AliasJson]) -> list[Entry]:
+    return [
+        Entry("aliases", _strip_prefix_length(row["address"]), row["address"], row["port"], row.get("note", ""))
+        for row in rows
+    ]
 
 
-def network(
+def parse_network(
     address: str, port: str, name: str = "", advertise: str = "", dns: str = "", ports: Collection[str] = ()
 ) -> NetworkJson:
     """Parse a network.
@@ -100,89 +103,100 @@ def network(
     :param ports: the names of this gateway's ports.
     :raises ValueError: with a message for the user.
     """
-    parsed = parsing.single(address)
+    parsed = parsing.parse_single_address(address)
     row: NetworkJson = {
-        "address": str(fields.with_prefix(parsed)),
+        "address": str(fields.require_prefix_length(parsed)),
         "port": _resolve_port(parsed, port, ports),
         "name": _parse_label(name),
     }
-    return _with_advertisement(row, advertise, dns)
+    return _set_advertisement(row, advertise, dns)
 
 
-def with_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
+def set_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
     """Return settings in which a network has other router advertisements.
 
     :param name: the gateway's address in it.
     :raises ValueError: with a message for the user.
     """
-    wanted = str(parsing.single(name).first)
+    wanted = str(parsing.parse_single_address(name).first)
     rows = settings.get("networks", [])
-    if wanted not in {_host(row["address"]) for row in rows}:
+    if wanted not in {_strip_prefix_length(row["address"]) for row in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
-    networks = [_with_advertisement(row, advertise, dns) if _host(row["address"]) == wanted else row for row in rows]
+    networks = [
+        _set_advertisement(row, advertise, dns) if _strip_prefix_length(row["address"]) == wanted else row
+        for row in rows
+    ]
     return {**settings, "networks": networks}
 
 
-def aliases(parsed: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()) -> list[AliasJson]:
+def build_aliases(
+    parsed: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()
+) -> list[AliasJson]:
     """Return an alias for each address that was written; without a prefix length each is a single address.
 
     :raises ValueError: with a message for the user.
     """
-    hosts = fields.hosts(parsed)
+    hosts = fields.validate_host_addresses(parsed)
     port = _resolve_port(parsed, port, ports)
     note = _parse_label(note)
     return [{"address": str(host), "port": port, "note": note} for host in hosts]
 
 
-def route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> RouteJson:
+def parse_route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> RouteJson:
     """Parse a route.
 
     :raises ValueError: with a message for the user.
     """
     return {
-        "destination": str(fields.network(destination)),
+        "destination": str(fields.parse_network(destination)),
         "via": str(fields.reference(via.partition("@")[0])),
-        "port": parsing.port_of(parsing.single(via), port, ports) or None,
+        "port": parsing.resolve_address_port(parsing.parse_single_address(via), port, ports) or None,
     }
 
 
-def named(settings: SettingsJson, key: str, name: str) -> Entry:
+def find_entry(settings: SettingsJson, key: str, name: str) -> Entry:
     """Return the network or alias with an address, without prefix length.
 
     :param key: ``networks`` or ``aliases``.
     :raises RequestRefused: it does not exist.
     """
-    match = next((entry for entry in entries(settings) if entry.key == key and entry.name == name), None)
+    match = next((entry for entry in list_entries(settings) if entry.key == key and entry.name == name), None)
     if match is None:
-        raise _missing_entry_error(name)
+        raise _build_missing_entry_error(name)
     return match
 
 
 def replace_network(settings: SettingsJson, name: str, row: NetworkJson) -> SettingsJson:
     """Return the settings with a network replaced, or raise :class:`RequestRefused`."""
-    named(settings, "networks", name)
-    return {**settings, "networks": [row if _host(old["address"]) == name else old for old in settings["networks"]]}
+    find_entry(settings, "networks", name)
+    return {
+        **settings,
+        "networks": [row if _strip_prefix_length(old["address"]) == name else old for old in settings["networks"]],
+    }
 
 
 def replace_alias(settings: SettingsJson, name: str, row: AliasJson) -> SettingsJson:
     """Return the settings with an alias replaced, or raise :class:`RequestRefused`."""
-    named(settings, "aliases", name)
-    return {**settings, "aliases": [row if _host(old["address"]) == name else old for old in settings["aliases"]]}
+    find_entry(settings, "aliases", name)
+    return {
+        **settings,
+        "aliases": [row if _strip_prefix_length(old["address"]) == name else old for old in settings["aliases"]],
+    }
 
 
 def add_networks(settings: SettingsJson, rows: Sequence[NetworkJson]) -> SettingsJson:
-    return {**settings, "networks": _within_limit("networks", [*settings.get("networks", []), *rows])}
+    return {**settings, "networks": _require_within_limit("networks", [*settings.get("networks", []), *rows])}
 
 
 def add_aliases(settings: SettingsJson, rows: Sequence[AliasJson]) -> SettingsJson:
-    return {**settings, "aliases": _within_limit("aliases", [*settings.get("aliases", []), *rows])}
+    return {**settings, "aliases": _require_within_limit("aliases", [*settings.get("aliases", []), *rows])}
 
 
 def add_routes(settings: SettingsJson, rows: Sequence[RouteJson]) -> SettingsJson:
-    return {**settings, "routes": _within_limit("routes", [*settings.get("routes", []), *rows])}
+    return {**settings, "routes": _require_within_limit("routes", [*settings.get("routes", []), *rows])}
 
 
-def _within_limit(key: str, rows: list[_Row]) -> list[_Row]:
+def _require_within_limit(key: str, rows: list[_Row]) -> list[_Row]:
     """Return the rows of a list, or raise :class:`ChecksFailed` if they are too many."""
     if len(rows) > _LIMITS[key]:
         text = _("At most %(n)s entries are allowed.", n=_LIMITS[key])
@@ -190,15 +204,15 @@ def _within_limit(key: str, rows: list[_Row]) -> list[_Row]:
     return rows
 
 
-def removed(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
+def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
     """Return settings without some entries.
 
     :param names: addresses, ranges, or lines of ``network list``, whole or as a shell splits them.
     :raises RequestRefused: one of them is not there.
     """
     by_host: dict[str, list[Entry]] = {}
-    for entry in entries(settings):
-        by_host.setdefault(_host(entry.address), []).append(entry)
+    for entry in list_entries(settings):
+        by_host.setdefault(_strip_prefix_length(entry.address), []).append(entry)
     text = parsing.tidy(" ".join(names))
     if not text:
         raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
@@ -207,9 +221,9 @@ def removed(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
     max_count = sum(_LIMITS.values())
     while text:
         try:
-            matches, text = _take_entries(text, by_host)
+            matches, text = _parse_leading_entries(text, by_host)
         except ValueError as error:
-            raise _missing_entry_error(text.partition(" ")[0], str(error)) from None
+            raise _build_missing_entry_error(text.partition(" ")[0], str(error)) from None
         if (count := count + len(matches)) > max_count:
             raise RequestRefused(_("More than %(n)s entries were specified.", n=max_count), _("Name each entry once."))
         removals |= {(entry.key, entry.address) for entry in matches}
@@ -223,11 +237,11 @@ def removed(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
     return rest
 
 
-def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
-    """Return the entries that a text names first, and the rest of it."""
-    key = next((key for key in config.KEYS if text.startswith(f"{kind(key)} ")), "")
-    text = _strip_prefix(kind(key), text) if key else text
-    parsed, rest = parsing.take(text)
+def _parse_leading_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
+    """Return the entries that the start of a text names, and the rest of the text."""
+    key = next((key for key in config.KEYS if text.startswith(f"{get_entry_keyword(key)} ")), "")
+    text = _strip_leading_text(get_entry_keyword(key), text) if key else text
+    parsed, rest = parsing.parse_leading_address(text)
     matches = []
     for address in parsed.addresses():
         name = str(address.ip if parsed.prefix is None else address)
@@ -239,21 +253,21 @@ def _take_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[E
             and parsed.port.lower() in ("", entry.port.lower())
         ]
         if not candidates:
-            raise _missing_entry_error(f"{name}@{parsed.port}" if parsed.port else name)
-        # A route to one host and an alias can be printed alike; only the route has no shorter name.
+            raise _build_missing_entry_error(f"{name}@{parsed.port}" if parsed.port else name)
+        # A host route and an alias can have the same text. Prefer the route, because only the alias has a shorter name.
         matches.append(next((entry for entry in candidates if entry.name == name), candidates[0]))
     last = matches[-1]
-    after_port = _strip_prefix(last.port, rest)
-    # Without the port before it, an address is the next one to remove, even if the note reads the same.
-    return matches, _strip_prefix(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
+    after_port = _strip_leading_text(last.port, rest)
+    # Skip the note only if the port precedes it. Otherwise the text is the next address to remove.
+    return matches, _strip_leading_text(last.remark, after_port) if after_port != rest or last.key == "routes" else rest
 
 
-def _strip_prefix(prefix: str, text: str) -> str:
+def _strip_leading_text(prefix: str, text: str) -> str:
     start = f"{parsing.tidy(prefix)} "
     return text[len(start) :].strip() if f"{text} ".lower().startswith(start.lower()) else text
 
 
-def _missing_entry_error(name: str, why: str = "") -> RequestRefused:
+def _build_missing_entry_error(name: str, why: str = "") -> RequestRefused:
     return RequestRefused(
         Sentence(
             "%(value)s %(why)s", value=_("There is no network, alias or route %(name)s.", name=name[:60]), why=why
@@ -262,7 +276,7 @@ def _missing_entry_error(name: str, why: str = "") -> RequestRefused:
     )
 
 
-def _with_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
+def _set_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
     if advertise not in config.ADVERTISE:
         raise ValueError(_("Choose one of the listed options."))
     changed = row.copy()
@@ -275,12 +289,12 @@ def _with_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJs
     return changed
 
 
-def _host(address: str) -> str:
+def _strip_prefix_length(address: str) -> str:
     return address.partition("/")[0]
 
 
 def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection[str]) -> str:
-    if not (name := parsing.port_of(parsed, default, ports)):
+    if not (name := parsing.resolve_address_port(parsed, default, ports)):
         raise ValueError(_("Choose an interface."))
     if not PORT_NAME.fullmatch(name):
         raise ValueError(

@@ -27,14 +27,14 @@ from ..firewall.named_ports import find_broken_references, read_references
 from . import proxy_guard, steering
 from .api import CheckVirtualMac, VirtualMacFindings
 from .proxy_guard import ProxyGuard
-from .shared_ports import SharedPort, shared_ports
-from .steering import Steering, plan_steering, unmatched_finding
+from .shared_ports import SharedPort, list_shared_ports
+from .steering import Steering, build_unmatched_finding, plan_steering
 from .sysctls import MachineSysctls, PortSysctls
 
 JOB = "shared addresses"
 #: Interval of the checks, s.
 CHECK_INTERVAL_S = 5.0
-#: While the machine proxies, a change of the role is noticed within this time, s.
+#: Interval of the checks while proxy ARP or proxy NDP is enabled, s, so that a role change is noticed quickly.
 ROLE_INTERVAL_S = 1.0
 #: With a virtual MAC, the firmware's rules and services are read this often, s.
 FIRMWARE_INTERVAL_S = 15.0
@@ -47,7 +47,7 @@ _SCHEDULER_SLACK_S = 0.5
 
 
 class NetworksManager(Manager):
-    """Repairs what other programs have changed, and raises an alarm for what it cannot repair.
+    """Repairs network settings that other programs have changed, and raises an alarm if a repair fails.
 
     :param wake: runs a job now.
     """
@@ -83,70 +83,73 @@ class NetworksManager(Manager):
         self._recorded_at: dict[tuple[str, ...], float] = {}
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (self._period_s, self.check)}
+        return {JOB: (self._get_interval_s, self.check)}
 
     def notice_role(self) -> None:
-        """Check at once if anything depends on the role. Otherwise a check would only slow the takeover down."""
+        """React to a role change.
+
+        The check would slow a takeover, so it runs now only if something depends on the role.
+        """
         if self._proxy_guard.needed or self._has_virtual_mac():
             self._wake(JOB)
 
     def _has_virtual_mac(self) -> bool:
         return any(part.port.virtual_mac for part in self._sysctls)
 
-    def _period_s(self) -> float:
+    def _get_interval_s(self) -> float:
         return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
 
     def _is_settling(self) -> bool:
-        """Return whether a takeover is so recent that a virtual MAC may still come to need steering."""
+        """Return whether the last takeover is so recent that the firmware may still add rules that need steering."""
         return boot_time_s() < self._settled_at and self._has_virtual_mac()
 
     def proofs(self) -> Iterator[Proof]:
-        settings = self._applied_settings()
+        settings = self._get_applied_settings()
         if settings is not self._settings:
             self._wake(JOB)
         if settings is None or self._cluster.role() != "passive":
             return
-        yield from self._routing_proofs()
+        yield from self._build_routing_proofs()
         subject = Sentence("Shared addresses")
         if self._settings is not None and self._checked_at is not None:
             alarms = self.registry.raised()
             text = alarms[0].text if alarms else Sentence("The kernel's settings allow this gateway to serve them.")
             yield Proof("shared_addresses", subject, not alarms, text, self._checked_at)
-        elif any(exists(vip.port) for vip in settings.virtual_ips):  # a missing port has its own proof
+        elif any(exists(vip.port) for vip in settings.virtual_ips):  # a missing port fails a separate readiness proof
             yield Proof("shared_addresses", subject)
 
-    def _routing_proofs(self) -> Iterator[Proof]:
-        """Yield a failed proof while the heartbeat loop sees a routing fault that guests would meet."""
+    def _build_routing_proofs(self) -> Iterator[Proof]:
+        """Yield a failed readiness proof while the heartbeat loop reports a routing fault that would affect guests."""
         faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
         if faults:
             yield Proof("routing", Sentence("Routing"), False, faults[0], boot_time_s())
 
     def check(self) -> str:
-        """Read everything back, repair it, and update the alarms."""
+        """Check the kernel settings and packet rules, repair them, and update the alarms."""
         now = boot_time_s()
-        settings = self._applied_settings()
+        settings = self._get_applied_settings()
         active = settings is not None and self._cluster.role() == "active"
         if active and not self._active:
             self._settled_at = now + SETTLE_DELAY_S
-            self._firmware_read_at = now  # the next run reads it: this one must not compete with the takeover
+            self._firmware_read_at = now  # defer reading the firmware's rules: it would slow the takeover
         is_due = active != self._active or self._is_settling() or _is_due(self._checked_at, CHECK_INTERVAL_S)
         if settings is not self._settings:
             self._configure(settings)
         elif self._proxy_guard.needed and not is_due:
             return "the role is unchanged"
         self._active = active
-        alarms = [*self._restore_sysctls(), *self._guard_proxies(), *self._steer_virtual_macs()]
+        alarms = [*self._restore_sysctls(), *self._apply_proxy_guard(), *self._steer_virtual_macs()]
         self.registry.update(alarms, now)
         self._checked_at = now
         self._settings = settings
         return f"{len(self._sysctls)} interfaces, {len(alarms)} faults"
 
-    def _applied_settings(self) -> Settings | None:
+    def _get_applied_settings(self) -> Settings | None:
         settings = self._cluster.settings()
         return settings if settings and not self._cluster.replaced else None
 
     def _configure(self, settings: Settings | None) -> None:
-        ports = shared_ports(settings) if settings else []
+        ports = list_shared_ports(settings) if settings else []
         ends = (link.ends.get(self._cluster.node_id) for link in (settings.links if settings else ()))
         links = {end.port for end in ends if end}
         self._sysctls = [PortSysctls(port) for port in ports]
@@ -172,7 +175,7 @@ class NetworksManager(Manager):
             self._record_repair("sysctl_restored", text, changes)
         return alarms
 
-    def _guard_proxies(self) -> Iterator[Alarm]:
+    def _apply_proxy_guard(self) -> Iterator[Alarm]:
         try:
             if self._proxy_guard.apply(self._active):
                 self._record_restored_rules(proxy_guard.TABLE)
@@ -193,14 +196,14 @@ class NetworksManager(Manager):
             self._firmware_read_at = boot_time_s()
         plans = self._steering
         try:
-            elements = steering.local_macs(plans) if self._active else ""
-            if self._steering_table.apply(steering.steering_table(plans), elements):
+            elements = steering.build_local_mac_commands(plans) if self._active else ""
+            if self._steering_table.apply(steering.build_steering_table(plans), elements):
                 self._record_restored_rules(steering.TABLE)
-        except ClusterError:  # the kernel is too old for it
+        except ClusterError:  # the kernel is too old for the steering table
             plans = [replace(plan, broken=plan.affected) for plan in plans]
         for plan in plans:
             if plan.broken:
-                finding = self._steering_finding(plan)
+                finding = self._build_steering_finding(plan)
                 yield Alarm(f"virtual_mac_{plan.port.name}", "warning", finding.text, finding.remedy)
 
     def _plan_steering(self, ports: Iterable[SharedPort]) -> list[Steering]:
@@ -211,9 +214,9 @@ class NetworksManager(Manager):
         present = {port["name"]: port for port in self._heartbeat.ports()}
         return [plan_steering(port, present[port.name], references) for port in virtual if port.name in present]
 
-    def _steering_finding(self, plan: Steering) -> Finding:
+    def _build_steering_finding(self, plan: Steering) -> Finding:
         name = plan.port.name
-        return unmatched_finding(self._config.node_name, name, device_name(name), plan.broken)
+        return build_unmatched_finding(self._config.node_name, name, device_name(name), plan.broken)
 
     def _record_restored_rules(self, table: str) -> None:
         self._record_repair("firewall_restored", Sentence("The agent's own firewall rules were restored."), [table])
@@ -229,35 +232,35 @@ class NetworksManager(Manager):
 
     def preflight(self, settings: Settings) -> list[Finding] | None:
         """Return what a virtual MAC, or its removal, would break on either gateway; None if there is no such MAC."""
-        present = self._applied_settings()
+        present = self._get_applied_settings()
         if not any(vip.virtual_mac for vip in (*settings.virtual_ips, *(present.virtual_ips if present else ()))):
             return None
-        findings = self._virtual_mac_findings(settings)
+        findings = self._find_virtual_mac_problems(settings)
         if present and present.peer_of(self._cluster.node_id):
-            # A peer that is away or older raises its alarm later, or has the same firmware.
+            # Errors are ignored: an unreachable or older peer raises its own alarm later, or has the same firmware.
             with suppress(ClusterError):
-                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_addresses_only(settings))))
+                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_keep_address_settings(settings))))
                 findings += [replace(finding, blocking=False) for finding in reply.findings]
         return findings
 
     @handles(CheckVirtualMac)
     def check_virtual_mac(self, request: CheckVirtualMac) -> VirtualMacFindings:
-        return VirtualMacFindings(tuple(self._virtual_mac_findings(from_dict(request.settings))))
+        return VirtualMacFindings(tuple(self._find_virtual_mac_problems(from_dict(request.settings))))
 
-    def _virtual_mac_findings(self, settings: Settings) -> list[Finding]:
-        plans = self._plan_steering(shared_ports(settings))
-        findings = [self._steering_finding(plan) for plan in plans if plan.broken]
-        removed = _virtual_ports(self._applied_settings()) - _virtual_ports(settings)
+    def _find_virtual_mac_problems(self, settings: Settings) -> list[Finding]:
+        plans = self._plan_steering(list_shared_ports(settings))
+        findings = [self._build_steering_finding(plan) for plan in plans if plan.broken]
+        removed = _find_virtual_mac_ports(self._get_applied_settings()) - _find_virtual_mac_ports(settings)
         for name in sorted(removed):
             device = device_name(name)
             if places := sorted(
                 {reference.place for reference in find_broken_references(read_references(), device, name)}
             ):
-                findings.append(unmatched_finding(self._config.node_name, device, name, places))
+                findings.append(build_unmatched_finding(self._config.node_name, device, name, places))
         return findings
 
 
-def _addresses_only(settings: Settings) -> Settings:
+def _keep_address_settings(settings: Settings) -> Settings:
     """Return the settings without passwords and other parts that do not concern shared addresses."""
     return Settings(
         settings.cluster_id,
@@ -269,7 +272,7 @@ def _addresses_only(settings: Settings) -> Settings:
     )
 
 
-def _virtual_ports(settings: Settings | None) -> set[str]:
+def _find_virtual_mac_ports(settings: Settings | None) -> set[str]:
     return {vip.port for vip in settings.virtual_ips if vip.virtual_mac} if settings else set()
 
 

@@ -15,7 +15,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
 from ..core.linux.nftables import ToolFailed
 from ..core.linux.ports import has_proxy_entries, read_sysctl
-from ..firewall.managed_table import ManagedTable, name_set
+from ..firewall.managed_table import ManagedTable, format_name_set
 from ..firewall.named_ports import PROXY_MARK
 from .shared_ports import SharedPort
 
@@ -30,7 +30,10 @@ _PROXIED = "@th,32,8 & 0x20 == 0 ip6 length > 24"
 
 
 class ProxyGuard:
-    """Sets its tables and routing rules only while this machine proxies."""
+    """Restricts proxy ARP and proxy NDP. Its tables and routing rules exist only while proxying is enabled.
+
+    Its rules exist only while they are enabled.
+    """
 
     def __init__(self) -> None:
         self._tables = {family: ManagedTable(family, TABLE) for family in _FAMILIES}
@@ -42,7 +45,7 @@ class ProxyGuard:
         self.needed = False
 
     def configure(self, ports: Sequence[SharedPort], links: Collection[str]) -> None:
-        """Take new settings.
+        """Set the shared ports and the links that the guard covers.
 
         :param links: the ports of the links between the gateways, which may be in the guests' network too.
         """
@@ -56,39 +59,39 @@ class ProxyGuard:
 
         :raises ToolFailed: the guard cannot be set.
         """
-        self.needed = bool(self._devices) and _proxies(self._devices)
+        self.needed = bool(self._devices) and _is_proxy_arp_enabled(self._devices)
         if not self.needed:
             self._remove()
             return False
-        self._bodies = self._bodies or {"arp": self._arp_table(), "ip6": self._ndp_table()}
+        self._bodies = self._bodies or {"arp": self._build_arp_table(), "ip6": self._build_ndp_table()}
         restored = [table.apply(self._bodies[family]) for family, table in self._tables.items()]
         self._set_permits(active)
-        return self._set_rules(set(self._devices)) or any(restored)
+        return self._set_routing_rules(set(self._devices)) or any(restored)
 
     def _remove(self) -> None:
         for table in self._tables.values():
             table.apply("")
         if self._ruled != set():
-            with suppress(ToolFailed):  # a rule has no effect without the tables
-                self._set_rules(set())
+            with suppress(ToolFailed):  # a leftover routing rule is harmless without the tables
+                self._set_routing_rules(set())
             self._ruled = set()
 
-    def _addresses(self, version: int) -> list[int]:
+    def _list_shared_addresses(self, version: int) -> list[int]:
         return [int(address.ip) for port in self._ports for address in port.addresses if address.version == version]
 
-    def _arp_table(self) -> str:
+    def _build_arp_table(self) -> str:
         mark = f"meta mark set {PROXY_MARK:#x}"
-        rules = [f"iifname {name_set(self._shared_devices)} iifname != @permitted {mark}"]
-        if shared := self._addresses(4):
-            rules.append(f"arp daddr ip {_number_set(shared)} {mark}")
-        return _chain("input", [f"arp operation request {rule}" for rule in rules])
+        rules = [f"iifname {format_name_set(self._shared_devices)} iifname != @permitted {mark}"]
+        if shared := self._list_shared_addresses(4):
+            rules.append(f"arp daddr ip {_format_number_set(shared)} {mark}")
+        return _build_chain("input", [f"arp operation request {rule}" for rule in rules])
 
-    def _ndp_table(self) -> str:
-        rules = [f"oifname {name_set(self._shared_devices)} oifname != @permitted {_PROXIED} drop"]
-        if shared := self._addresses(6):
+    def _build_ndp_table(self) -> str:
+        rules = [f"oifname {format_name_set(self._shared_devices)} oifname != @permitted {_PROXIED} drop"]
+        if shared := self._list_shared_addresses(6):
             # The owner of an address advertises it from that address.
-            rules.append(f"{_TARGET} {_number_set(shared)} @nh,64,128 != {_number_set(shared)} drop")
-        return _chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
+            rules.append(f"{_TARGET} {_format_number_set(shared)} @nh,64,128 != {_format_number_set(shared)} drop")
+        return _build_chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
 
     def _set_permits(self, active: bool) -> None:
         commands = [f"flush set {family} {TABLE} permitted" for family in _FAMILIES]
@@ -97,7 +100,7 @@ class ProxyGuard:
             commands += [f"add element {family} {TABLE} permitted {{ {permits} }}" for family in _FAMILIES]
         nftables.run("nft", "-f", "-", stdin="\n".join(commands))
 
-    def _set_rules(self, devices: set[str]) -> bool:
+    def _set_routing_rules(self, devices: set[str]) -> bool:
         """Keep one routing rule for each device: a rule for all would also catch the reverse-path check."""
         try:
             rules = json.loads(nftables.run("ip", "-json", "rule", "show") or "[]", strict=False)
@@ -116,15 +119,15 @@ class ProxyGuard:
         return restored
 
 
-def _proxies(devices: Sequence[str]) -> bool:
+def _is_proxy_arp_enabled(devices: Sequence[str]) -> bool:
     """Return whether the kernel may answer for addresses that it does not have. Proxy NDP always needs an entry."""
     paths = (f"ipv4/conf/{name}/{key}" for name in ("all", *devices) for key in ("proxy_arp", "proxy_arp_pvlan"))
     return any(read_sysctl(path) not in ("0", None) for path in paths) or has_proxy_entries()
 
 
-def _number_set(numbers: Sequence[int]) -> str:
+def _format_number_set(numbers: Sequence[int]) -> str:
     return "{ " + ", ".join(f"{number:#x}" for number in sorted(set(numbers))) + " }"
 
 
-def _chain(hook: str, rules: Sequence[str]) -> str:
+def _build_chain(hook: str, rules: Sequence[str]) -> str:
     return "\n".join((_PERMITS, f"chain {hook} {{", f"type filter hook {hook} priority 300;", *rules, "}"))

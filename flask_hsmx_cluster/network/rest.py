@@ -10,4 +10,6 @@ from .api import ImportAliases, ImportResult
 
 @rest.serves(ImportAliases)
 def import_aliases(request: ImportAliases) -> ImportResult:
-    return alias_import.add(send, request.lines, request.port or "", request.dry_run, request.confirm_within_s)
+    return alias_import.import_alias_list(
+        send, request.lines, request.port or "", request.dry_run, request.confirm_within_s
+    )

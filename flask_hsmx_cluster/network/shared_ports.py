@@ -31,7 +31,7 @@ class SharedPort:
         return (self.name, device_name(self.name)) if self.virtual_mac else (self.name,)
 
 
-def shared_ports(settings: Settings) -> list[SharedPort]:
+def list_shared_ports(settings: Settings) -> list[SharedPort]:
     """Return every port with a shared address."""
     advertised = topology.advertisements_by_port(settings)
     return [

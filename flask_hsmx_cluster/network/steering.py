@@ -26,7 +26,7 @@ MAX_PLACES = 3
 
 @dataclass(frozen=True)
 class Steering:
-    """How one port's virtual MAC fits the firmware.
+    """Whether the traffic of a port's virtual MAC must be steered to the port, so that the firmware's rules match it.
 
     :param mac: the port's own MAC.
     :param steers: incoming packets are steered to the port.
@@ -44,7 +44,7 @@ class Steering:
 def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[PortReference]) -> Steering:
     """Compare a virtual MAC with the firmware's rules and services.
 
-    :param kernel_port: the port as the verb ``ports`` shows it.
+    :param kernel_port: the port as the kernel reports it.
     """
     device = device_name(port.name)
     own = {ip_interface(text).network for text in kernel_port["addresses"] if text not in kernel_port["leased"]}
@@ -67,21 +67,27 @@ def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[
     needs_device = any(
         reference.need is not Need.OUTGOING for reference in find_broken_references(references, device, port.name)
     )
-    if needs_device or (4 in routed_by_device and _filters_strictly(port.name)):
+    if needs_device or (4 in routed_by_device and _has_strict_rp_filter(port.name)):
         curable = []
-    return Steering(port, kernel_port["mac"], bool(curable), _places(affected), _places({*affected} - {*curable}))
+    return Steering(
+        port,
+        kernel_port["mac"],
+        bool(curable),
+        _list_reference_locations(affected),
+        _list_reference_locations({*affected} - {*curable}),
+    )
 
 
-def _places(references: Iterable[PortReference]) -> tuple[str, ...]:
+def _list_reference_locations(references: Iterable[PortReference]) -> tuple[str, ...]:
     return tuple(sorted({reference.place for reference in references}))
 
 
-def _filters_strictly(port: str) -> bool:
+def _has_strict_rp_filter(port: str) -> bool:
     """Return whether the port drops packets whose replies would leave through another device."""
     return max(read_sysctl(f"ipv4/conf/{name}/rp_filter") or "0" for name in ("all", port)) == "1"
 
 
-def unmatched_finding(gateway: str, old: str, new: str, places: Sequence[str]) -> Finding:
+def build_unmatched_finding(gateway: str, old: str, new: str, places: Sequence[str]) -> Finding:
     """Return the warning about rules and services that name the device ``old``, while traffic uses ``new``."""
     return Finding(
         "virtual_mac",
@@ -98,7 +104,7 @@ def unmatched_finding(gateway: str, old: str, new: str, places: Sequence[str]) -
     )
 
 
-def steering_table(plans: Sequence[Steering]) -> str:
+def build_steering_table(plans: Sequence[Steering]) -> str:
     """Return the body of the ``netdev`` table; empty if no port steers.
 
     Like a switch, it learns from the frames whether this gateway has the virtual MAC. So a takeover steers from its
@@ -124,6 +130,6 @@ chain received_{number} {{
     return "set local { type ether_addr; flags dynamic; size 64; }" + "".join(chains) if chains else ""
 
 
-def local_macs(plans: Sequence[Steering]) -> str:
+def build_local_mac_commands(plans: Sequence[Steering]) -> str:
     """Return the commands that tell a new table of the active gateway that it has the virtual MACs."""
     return "".join(f"add element netdev {TABLE} local {{ {plan.port.virtual_mac} }}\n" for plan in plans if plan.steers)

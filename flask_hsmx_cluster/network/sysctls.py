@@ -16,11 +16,11 @@ _IGNORE_ALL = "8"
 
 
 class PortSysctls:
-    """The kernel settings of one port and its virtual MAC."""
+    """The sysctls of one port and its virtual MAC."""
 
     def __init__(self, port: SharedPort) -> None:
         self.port = port
-        self._wanted = dict(_wanted_sysctls(port))
+        self._wanted = dict(_list_required_sysctls(port))
         ipv6_devices = {
             device_name(port.name) if address in port.virtual_addresses else port.name
             for address in port.addresses
@@ -29,7 +29,7 @@ class PortSysctls:
         self._ipv6_devices = sorted(ipv6_devices)
 
     def restore(self) -> Iterator[str]:
-        """Put changed settings back, and yield each as it was found.
+        """Restore the sysctls that were changed, and yield each with its wrong value.
 
         :raises NetworkError: the kernel refused, or IPv6 is disabled. Enabling it would not bring own addresses back.
         """
@@ -57,7 +57,7 @@ class MachineSysctls:
 
     def __init__(self, ports: Sequence[SharedPort], links: Collection[str]) -> None:
         self._ours = {"all", *links, *(device for port in ports for device in port.devices)}
-        # Level 2 answers only senders in a network of the same device.
+        # With ``arp_ignore=2``, the kernel answers only senders in a subnet of the same device.
         has_networks = all(
             not port.virtual_mac and all(address.network.num_addresses > 1 for address in port.addresses)
             for port in ports
@@ -65,7 +65,9 @@ class MachineSysctls:
         self._harmless = {"arp_ignore": ("0", "1", "2") if has_networks else ("0", "1"), "arp_filter": ("0",)}
 
     def restore(self) -> Iterator[str]:
-        """Move harmful settings from ``all`` to the other ports, which keep their behaviour. Yield each as found.
+        """Move harmful sysctls from ``all`` to the other ports, which keep their behaviour.
+
+        Yield each with its old value.
 
         :raises NetworkError: the kernel refused.
         """
@@ -74,7 +76,7 @@ class MachineSysctls:
             value = read_sysctl(path)
             if value is None or value in harmless:
                 continue
-            if value != _IGNORE_ALL:  # that would cut off the uplink
+            if value != _IGNORE_ALL:  # copying this value would cut off the uplink
                 self._raise_on_other_ports(key, value)
             write_sysctl(path, harmless[0])
             yield f"net/{path}={value}"
@@ -86,7 +88,7 @@ class MachineSysctls:
                 write_sysctl(path, value)
 
 
-def _wanted_sysctls(port: SharedPort) -> Iterator[tuple[str, str]]:
+def _list_required_sysctls(port: SharedPort) -> Iterator[tuple[str, str]]:
     for device in port.devices:
         for key, value in PORT_SYSCTLS:
             yield f"ipv4/conf/{device}/{key}", value

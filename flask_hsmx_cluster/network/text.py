@@ -16,12 +16,12 @@ _ADVERTISEMENT_MODES = {
 }
 
 
-def kind(word: str) -> str:
+def describe_advertisement_mode(word: str) -> str:
     """Return the description of a router advertisement mode."""
     return _(_ADVERTISEMENT_MODES[word]) if word in _ADVERTISEMENT_MODES else word
 
 
-def state(port: AdvertisementStatus | None) -> str:
+def describe_advertisement_state(port: AdvertisementStatus | None) -> str:
     """Return the state of a port's router advertisements.
 
     :param port: an entry of the status's ``router_advertisements``; None if this gateway lacks the port.

@@ -26,7 +26,7 @@ from ..settings.forms import RevisionForm
 from . import alias_import, edit
 from . import text as advertising
 
-#: Rows of a page.
+#: Number of rows per page.
 PAGE_SIZE = 100
 
 
@@ -64,13 +64,13 @@ class NetworkForm(_NetworkForm):
 
     address = StringField(filters=[clean])
     name = StringField(filters=[clean])
-    advertise = ChoiceField(choices=[(word, advertising.kind(word)) for word in ADVERTISE])
+    advertise = ChoiceField(choices=[(word, advertising.describe_advertisement_mode(word)) for word in ADVERTISE])
     dns = StringField(filters=[clean])
     kind = "network"
     key = "networks"
 
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        row = edit.network(
+        row = edit.parse_network(
             self.address.data, self.port.data, self.name.data, self.advertise.data, self.dns.data, self.ports
         )
         return edit.replace_network(settings, self.entry, row) if self.entry else edit.add_networks(settings, [row])
@@ -85,8 +85,8 @@ class AliasForm(_NetworkForm):
     key = "aliases"
 
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        read = parsing.single if self.entry else parsing.parse_address
-        rows = edit.aliases(read(self.address.data), self.port.data, self.note.data, self.ports)
+        read = parsing.parse_single_address if self.entry else parsing.parse_address
+        rows = edit.build_aliases(read(self.address.data), self.port.data, self.note.data, self.ports)
         return edit.replace_alias(settings, self.entry, rows[0]) if self.entry else edit.add_aliases(settings, rows)
 
 
@@ -99,13 +99,13 @@ class AliasListForm(_NetworkForm):
     fallback_field = "lines"
 
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        self.alias_list = alias_import.read(self.lines.data or "", self.port.data or "", self.ports)
+        self.alias_list = alias_import.parse_alias_list(self.lines.data or "", self.port.data or "", self.ports)
         self._before = settings
         self.attach(Finding("left_out", text, "", blocking=False) for text in self.alias_list.left_out)
         return edit.add_aliases(settings, self.alias_list.rows)
 
     def attach(self, findings: Iterable[Finding]) -> bool:
-        return super().attach(self.alias_list.by_line(findings, self._before) if self.alias_list else findings)
+        return super().attach(self.alias_list.add_line_numbers(findings, self._before) if self.alias_list else findings)
 
 
 class RouteForm(_NetworkForm):
@@ -118,7 +118,7 @@ class RouteForm(_NetworkForm):
     fallback_field = "destination"
 
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        row = edit.route(self.destination.data, self.via.data, self.port.data or "", self.ports)
+        row = edit.parse_route(self.destination.data, self.via.data, self.port.data or "", self.ports)
         return edit.add_routes(settings, [row])
 
 
@@ -145,13 +145,13 @@ class NetworksPage(EntryPage[_NetworkForm]):
         """Remove the ticked entries."""
         if not (names := request.form.getlist("names")[: 2 * PAGE_SIZE]):
             raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))
-        return self.save_removal(lambda: edit.removed(self.settings, names))
+        return self.save_removal(lambda: edit.remove_entries(self.settings, names))
 
     def list_context(self, forms: Mapping[str, _NetworkForm], submitted: _NetworkForm | None) -> dict[str, object]:
         text = request.args.get("filter", "")[:64]
         own_ports = ports()
-        all_entries = edit.entries(self.settings)
-        matches = edit.entries(self.settings, text) if text else all_entries
+        all_entries = edit.list_entries(self.settings)
+        matches = edit.list_entries(self.settings, text) if text else all_entries
         last = max(0, (len(matches) - 1) // PAGE_SIZE)
         number = min(max(request.args.get("page", 0, type=int), 0), last)
         for form in forms.values():
@@ -174,15 +174,15 @@ class NetworksPage(EntryPage[_NetworkForm]):
             "advertised": {row["port"]: row for row in send(GetStatus())["router_advertisements"]}
             if advertises
             else {},
-            "remove": RevisionForm(**self.initial()),
+            "remove": RevisionForm(**self.build_form_arguments()),
         }
 
     def edit_context(self, form: _NetworkForm, name: str) -> dict[str, object]:
         form.port.suggest(ports())
-        return {"form": form, "kind": form.kind, "one": edit.named(self.settings, form.key, name)}
+        return {"form": form, "kind": form.kind, "one": edit.find_entry(self.settings, form.key, name)}
 
     def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
-        entry = edit.named(self.settings, self.forms[kind].key, name)
+        entry = edit.find_entry(self.settings, self.forms[kind].key, name)
         return kind, {**vars(entry), "name": entry.words, "note": entry.words}
 
     def apply_form(self, form: _NetworkForm) -> SettingsJson:

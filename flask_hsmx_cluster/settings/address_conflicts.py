@@ -10,20 +10,20 @@ from ..core.settings.interfaces import configured_addresses
 from ..core.settings.model import Settings, VirtualIP
 from ..core.settings.networks import Alias, Network
 from ..errors import Finding, NetworkError
-from .ports import PortsByNode, own_addresses
+from .ports import PortsByNode, parse_own_addresses
 
 PROBE_TIMEOUT_S = 0.6
 #: Maximum number of new own addresses that are probed, one after the other. The operator is waiting.
 MAX_PROBED_OWN = 8
 
-#: Asks who answers for an address on a port, see :meth:`HeartbeatService.probe_address`.
+#: A function that returns the MACs that answer for an address on a port, see :meth:`HeartbeatService.probe_address`.
 Probe = Callable[[str, str, float], list[str]]
 
 
 def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe) -> Iterator[Finding]:
     """Check that no other machine answers for a new virtual IP.
 
-    :param virtual_ips: each with its place in the settings.
+    :param virtual_ips: the new virtual IPs, each with its index in the settings.
     """
     for at, vip in virtual_ips:
         try:
@@ -37,10 +37,10 @@ def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe
             )
             continue
         if strangers:
-            yield in_use(at, vip, strangers)
+            yield build_in_use_finding(at, vip, strangers)
 
 
-def in_use(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
+def build_in_use_finding(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
     return Finding(
         "virtual_ip_in_use",
         Sentence(
@@ -73,14 +73,14 @@ def check_new_ports(settings: Settings, present: Settings, ports: PortsByNode) -
 
 #: Maximum number of new addresses probed per port. Probing that many takes ten seconds.
 MAX_PROBED = 100
-#: Asks who answers for many addresses, see :meth:`HeartbeatService.probe_addresses`.
+#: A function that probes many addresses at once, see :meth:`HeartbeatService.probe_addresses`.
 ProbeMany = Callable[[Mapping[str, Sequence[str]]], Mapping[tuple[str, str], Sequence[str]]]
 
 
-def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -> Iterator[Finding]:
+def check_shared_addresses(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -> Iterator[Finding]:
     """Check that no other machine answers for the address of a new network or alias.
 
-    :param new: each with its place in the settings; the first :data:`MAX_PROBED` of each port are probed.
+    :param new: the entries with their field paths; the first :data:`MAX_PROBED` of each port are probed.
     """
     wanted: dict[str, list[str]] = {}
     for _where, entry in new:
@@ -110,8 +110,8 @@ def check_shared(new: Sequence[tuple[str, Network | Alias]], probe: ProbeMany) -
             )
 
 
-def unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
-    """Return how many new addresses :func:`check_shared` leaves out."""
+def count_unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
+    """Return how many new addresses :func:`check_shared_addresses` leaves out."""
     return sum(max(0, count - MAX_PROBED) for count in Counter(entry.port for _where, entry in new).values())
 
 
@@ -139,7 +139,7 @@ def check_own_addresses(
         str(address.ip): (node, port["name"])
         for node, node_ports in ports.items()
         for port in node_ports
-        for address in own_addresses(port)
+        for address in parse_own_addresses(port)
     }
     macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
     names = {node.node_id: node.name for node in settings.nodes}
@@ -176,7 +176,7 @@ def check_own_addresses(
                     )
                 elif ip not in owners and probes_left > 0:
                     probes_left -= 1
-                    strangers = [mac for mac in _probe_quietly(probe, interface.port, ip) if mac not in macs]
+                    strangers = [mac for mac in _probe_ignoring_errors(probe, interface.port, ip) if mac not in macs]
                     if strangers:
                         yield Finding(
                             "address_in_use",
@@ -191,7 +191,7 @@ def check_own_addresses(
                         )
 
 
-def _probe_quietly(probe: Probe, port: str, address: str) -> list[str]:
+def _probe_ignoring_errors(probe: Probe, port: str, address: str) -> list[str]:
     try:
         return probe(port, address, PROBE_TIMEOUT_S)
     except NetworkError:  # a port without a cable, or one that only the other gateway has

@@ -28,7 +28,7 @@ SAVED = ("settings_saved", "revision")
 
 
 class ConflictingRevision(TypedDict):
-    """``mine`` says whether it was entered on this gateway."""
+    """A revision that conflicts with the applied revision. ``mine`` is true if it was entered on this gateway."""
 
     revision: int
     author: str
@@ -38,7 +38,7 @@ class ConflictingRevision(TypedDict):
 
 
 class CurrentRevision(TypedDict):
-    """What is known about the settings in force. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
+    """Metadata of the applied revision. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
 
     formed: bool
     node_id: str
@@ -79,7 +79,7 @@ class CheckResult(TypedDict):
 
 @named("Checks")
 class PreflightReport(TypedDict):
-    """``ignored_keys`` are a program's own keys in the settings of a REST request."""
+    """The results of the preflight checks. ``ignored_keys`` lists the custom keys that a REST client has sent."""
 
     findings: list[FindingJson]
     checked: list[CheckResult]
@@ -99,14 +99,17 @@ class Difference(TypedDict):
 
 
 class DifferenceList(TypedDict):
-    """``more_differences`` counts those that are not listed."""
+    """The differences between two revisions. ``more_differences`` counts those that are not listed."""
 
     differences: list[Difference]
     more_differences: int
 
 
 class SaveDetails(TypedDict, total=False):
-    """``unprobed`` counts the new addresses that were not checked for conflicts. A dry run adds the later keys."""
+    """Optional parts of a save result, most from a dry run.
+
+    ``unprobed`` counts new addresses not checked for conflicts.
+    """
 
     unprobed: int
     unconfirmed: UnconfirmedRevision | None
@@ -119,7 +122,7 @@ class SaveDetails(TypedDict, total=False):
 
 
 class SaveResult(SaveDetails):
-    """``delivered`` says whether the other gateway has the revision, too."""
+    """The result of saving settings. ``delivered`` is true if the peer has the revision, too."""
 
     revision: int
     delivered: bool

@@ -21,7 +21,7 @@ from ..core.settings.model import Settings
 from ..core.store.store import PeerInfo
 from ..errors import Finding, NetworkError
 from . import rules
-from .address_conflicts import PROBE_TIMEOUT_S, Probe, in_use
+from .address_conflicts import PROBE_TIMEOUT_S, Probe, build_in_use_finding
 from .preflight import GatewayInfo
 
 MAX_CLOCK_DIFFERENCE_S = 5.0
@@ -48,7 +48,7 @@ def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Findin
     """Check that the heartbeat port is free on these own addresses."""
     for address in addresses:
         try:
-            with socket.socket(_address_family(address), socket.SOCK_DGRAM) as probe:
+            with socket.socket(_get_address_family(address), socket.SOCK_DGRAM) as probe:
                 probe.bind((address, port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
@@ -206,7 +206,7 @@ def check_same_network(settings: Settings, creator: GatewayInfo, probe: Probe) -
             if mac != macs.get(vip.port) and not (vip.virtual_mac and _is_locally_administered(mac))
         ]
         if strangers:
-            yield in_use(at, vip, strangers)
+            yield build_in_use_finding(at, vip, strangers)
         elif not answered:
             yield Finding(
                 "not_same_network",
@@ -309,7 +309,7 @@ class EchoWindow:
     def open(self) -> None:
         """Start listening. A link whose address cannot be bound counts as silent."""
         for kind, route in self._routes.items():
-            listener = socket.socket(_address_family(route.local), socket.SOCK_DGRAM)
+            listener = socket.socket(_get_address_family(route.local), socket.SOCK_DGRAM)
             try:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind((route.local, self._port))
@@ -322,7 +322,9 @@ class EchoWindow:
     def start(self, duration_s: float = ECHO_WINDOW_S) -> None:
         """Send and listen in the background for a time, s."""
         for kind in self._routes:
-            thread = threading.Thread(target=self._run, args=(kind, duration_s), name=f"echo {kind}", daemon=True)
+            thread = threading.Thread(
+                target=self._exchange_datagrams, args=(kind, duration_s), name=f"echo {kind}", daemon=True
+            )
             thread.start()
             self._threads.append(thread)
 
@@ -334,17 +336,17 @@ class EchoWindow:
             listener.close()
         return sorted(self._heard)
 
-    def _run(self, kind: str, duration_s: float) -> None:
+    def _exchange_datagrams(self, kind: str, duration_s: float) -> None:
         route = self._routes[kind]
         listener = self._listeners.get(kind)
         end = time.monotonic() + duration_s
-        with listener or nullcontext(), socket.socket(_address_family(route.local), socket.SOCK_DGRAM) as sender:
+        with listener or nullcontext(), socket.socket(_get_address_family(route.local), socket.SOCK_DGRAM) as sender:
             try:
                 sender.bind((route.local, 0))
             except OSError:
                 return
             while time.monotonic() < end:
-                with suppress(OSError):  # no route, or a firewall here: the peer will not hear it
+                with suppress(OSError):  # no route, or a local firewall: the peer reports the link as silent
                     sender.sendto(self._token, (route.remote, self._port))
                 self._listen(kind, route, listener)
 
@@ -362,7 +364,7 @@ class EchoWindow:
                 self._heard.add(kind)
 
 
-def _address_family(address: str) -> socket.AddressFamily:
+def _get_address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 

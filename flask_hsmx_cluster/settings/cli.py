@@ -32,11 +32,11 @@ from .cli_options import confirm_option, dry_run_option
 from .cli_saving import (
     SaveFlags,
     SettingsInForce,
+    build_save_flags,
     list_port_names,
     print_differences,
     print_saved,
     print_unconfirmed,
-    save_flags,
 )
 
 
@@ -72,7 +72,7 @@ def _settings(
     edits: tuple[str, ...], keep: Literal["mine", "theirs"] | None, confirm_within: int | None, dry_run: bool
 ) -> Output | None:
     """Show the cluster's settings, change some of them, or resolve a conflict."""
-    flags = save_flags(confirm_within, dry_run)
+    flags = build_save_flags(confirm_within, dry_run)
     if click.get_current_context().invoked_subcommand:
         if edits or keep or flags or wants_json():
             raise click.UsageError("Put the options after the subcommand.")
@@ -137,7 +137,7 @@ def _print_revisions(reply: api.RevisionList) -> None:
 def restore(revision: int, confirm_within: int | None, dry_run: bool) -> Output:
     """Go back to a revision, as a new revision."""
     settings = SettingsInForce().settings
-    reply = send(api.RestoreRevision(revision=revision, **save_flags(confirm_within, dry_run)))
+    reply = send(api.RestoreRevision(revision=revision, **build_save_flags(confirm_within, dry_run)))
     return Output(reply, partial(print_saved, settings))
 
 
@@ -148,7 +148,7 @@ def _save_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:
         apply_edit(changed, edit)
     ports = list_port_names()
     for virtual_ip in changed["virtual_ips"]:
-        virtual_ip["port"] = parsing.port(virtual_ip["port"], ports)
+        virtual_ip["port"] = parsing.resolve_port_name(virtual_ip["port"], ports)
     return current.save(changed, **flags)
 
 
@@ -165,9 +165,9 @@ def _print_settings(current: api.CurrentSettings) -> None:
     echo(f"Revision {current['revision']}, {_describe_author(current)}.")
     print_unconfirmed(current.get("unconfirmed"))
     if current["conflict"] is not None:
-        mine, theirs = differences.sides(current)
+        mine, theirs = differences.get_conflict_revisions(current)
         echo("Both gateways were changed while they could not reach each other. They differ in:")
-        for label, own_value, peer_value in differences.differences(mine["settings"], theirs["settings"]):
+        for label, own_value, peer_value in differences.list_differences(mine["settings"], theirs["settings"]):
             echo(f"  {label}: {own_value} here, {peer_value} there")
         echo(
             "Keep this gateway's settings with `flask cluster settings --keep mine`, or the other gateway's with "
@@ -194,7 +194,7 @@ def apply_edit(settings: SettingsJson, edit: str) -> None:
         elif key == "preferred":
             settings["advanced"]["preferred"] = "" if value == "none" else _find_node_id(settings, value)
         elif key == "references":
-            settings["advanced"]["references"] = fields.references(value)
+            settings["advanced"]["references"] = fields.parse_references(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
             virtual_ips = settings["virtual_ips"]
             virtual_ips[int(part) - 1 : int(part)] = [fields.virtual_ip(value)] if value else []
@@ -220,6 +220,6 @@ def _set_link_end(settings: SettingsJson, kind: LinkKind, name: str, value: str)
     link = next((link for link in settings["links"] if link["kind"] == kind), LinkJson(kind=kind, ends={}))
     link["ends"].pop(node_id, None)
     if value:
-        link["ends"][node_id] = fields.end(value)
+        link["ends"][node_id] = fields.parse_link_end(value)
     others = [link for link in settings["links"] if link["kind"] != kind]
     settings["links"] = [*others, link] if link["ends"] else others

@@ -11,7 +11,7 @@ from ..core.cli.options import Parsed, int_range
 from . import fields, parsing
 from .api import SaveOptions
 
-_LINK_END = Parsed("ADDRESS/PREFIX@PORT", fields.end)
+_LINK_END = Parsed("ADDRESS/PREFIX@PORT", fields.parse_link_end)
 
 
 def link_options(function: Function) -> Function:
@@ -33,7 +33,7 @@ class Time(click.types.IntParamType):
         self._number = bounds or click.INT
         self.name = self._number.name
 
-    def get_metavar(self, *args: Any, **options: Any) -> str:  # its arguments differ between versions of Click
+    def get_metavar(self, *args: Any, **options: Any) -> str:  # the signature differs between versions of Click
         return "TIME"
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> int:

@@ -18,27 +18,30 @@ from ..errors import ChecksFailed, RequestRefused
 from . import api, rules
 from .client import require_formed
 from .fields import NamedEntries, Row
-from .warnings import virtual_mac_warnings
+from .warnings import fetch_virtual_mac_warnings
 
 #: Read limit for a password, characters; longer than any valid one.
 MAX_PASSWORD_LENGTH = 4096
 
 
-class _Named(TypedDict):
+class _NamedEntry(TypedDict):
     name: str
 
 
-EntryStatus = TypeVar("EntryStatus", bound=_Named)
+EntryStatus = TypeVar("EntryStatus", bound=_NamedEntry)
 
 
 class SaveFlags(TypedDict, total=False):
-    """The arguments of :class:`.api.SaveOptions` that were given: an older agent knows neither."""
+    """The :class:`.api.SaveOptions` that the user has given.
+
+    Others are omitted, because an older agent refuses them.
+    """
 
     confirm_within_s: int
     dry_run: bool
 
 
-def save_flags(confirm_within: int | None, dry_run: bool = False) -> SaveFlags:
+def build_save_flags(confirm_within: int | None, dry_run: bool = False) -> SaveFlags:
     flags = SaveFlags()
     if confirm_within:
         flags["confirm_within_s"] = confirm_within
@@ -61,12 +64,12 @@ class SettingsInForce:
     def propose(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> api.SaveResult:
         """Check changed settings, and have the agent save them."""
         require_valid(changed, self.node_id)
-        for warning in virtual_mac_warnings(self.settings, changed, send):
+        for warning in fetch_virtual_mac_warnings(self.settings, changed, send):
             print_finding(warning, err=True)
         return send(api.SaveSettings(settings=changed, base_revision=self.reply["revision"], **flags))
 
     def save(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> Output:
-        """Propose changed settings, as the last step of a command."""
+        """Save changed settings and return the command's output."""
         return Output(self.propose(changed, **flags), partial(print_saved, changed))
 
 
@@ -84,7 +87,7 @@ def list_port_names() -> set[str]:
 def save_change(change: Callable[[SettingsJson], SettingsJson], confirm_within: int | None = None) -> Output:
     """Apply a change to the current settings, and save the result."""
     current = SettingsInForce()
-    return current.save(change(current.settings), **save_flags(confirm_within))
+    return current.save(change(current.settings), **build_save_flags(confirm_within))
 
 
 def save_entry(
@@ -98,10 +101,10 @@ def save_entry(
     :param parse: takes the typed entry and the settings in force, and returns the entry to store.
     """
     given = {key: value for key, value in options.items() if value is not None}
-    if given.pop("password_stdin"):  # first: the settings may change while this waits
+    if given.pop("password_stdin"):  # read stdin first: the settings may change while it blocks
         given["password"] = _read_password()
     current = SettingsInForce()
-    flags = save_flags(given.pop("confirm_within", None))
+    flags = build_save_flags(given.pop("confirm_within", None))
     entry = parse({**(defaults or entries.named(current.settings, given["name"])), **given}, current.settings)
     return current.save(entries.saved(current.settings, entry, new=defaults is not None), **flags)
 

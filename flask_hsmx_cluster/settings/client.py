@@ -23,7 +23,7 @@ class FormedSettings(CurrentRevision):
     settings: SettingsJson
 
 
-def if_formed(current: CurrentSettings) -> FormedSettings | None:
+def get_if_formed(current: CurrentSettings) -> FormedSettings | None:
     """Return the current settings, or None if the gateway is not in a cluster."""
     settings = current["settings"]
     return {**current, "settings": settings} if current["formed"] and settings else None
@@ -34,11 +34,11 @@ def require_formed(current: CurrentSettings) -> FormedSettings:
 
     :raises RequestRefused: the gateway is not in a cluster.
     """
-    if formed := if_formed(current):
+    if formed := get_if_formed(current):
         return formed
     raise RequestRefused(Sentence("This gateway is not in a cluster."), Sentence("Create a cluster, or join one."))
 
 
-def peer_id_of(current: FormedSettings) -> str:
+def get_peer_id(current: FormedSettings) -> str:
     """Return the node id of the other gateway; empty if there is none."""
     return next((node["node_id"] for node in current["settings"]["nodes"] if node["node_id"] != current["node_id"]), "")

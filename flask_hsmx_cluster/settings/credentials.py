@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ..core.settings.json_form import ConnectionJson, SettingsJson, TargetJson
 from ..core.settings.model import Settings
-from ..core.settings.notify import Target, masked_address
+from ..core.settings.notify import Target, mask_address
 from .api import CurrentSettings
 
 #: The keys that identify the account of a password.
@@ -31,16 +31,16 @@ def without_tokens(current: CurrentSettings) -> CurrentSettings:
     """Return the current settings, and those of a conflict, without the paths and queries of webhooks."""
     masked = current.copy()
     if settings := current["settings"]:
-        masked["settings"] = _without_url_paths(settings)
+        masked["settings"] = _mask_url_paths(settings)
     if conflict := current.get("conflict"):
-        masked["conflict"] = {**conflict, "settings": _without_url_paths(conflict["settings"])}
+        masked["conflict"] = {**conflict, "settings": _mask_url_paths(conflict["settings"])}
     return masked
 
 
-def _without_url_paths(settings: SettingsJson) -> SettingsJson:
+def _mask_url_paths(settings: SettingsJson) -> SettingsJson:
     if "notify" not in settings:
         return settings
-    return {**settings, "notify": [{**row, "address": masked_address(row)} for row in settings["notify"]]}
+    return {**settings, "notify": [{**row, "address": mask_address(row)} for row in settings["notify"]]}
 
 
 def with_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
@@ -50,37 +50,39 @@ def with_stored_credentials(settings: SettingsJson, stored: Settings | None) -> 
     """
     restored = settings.copy()
     if isinstance(settings.get("pppoe"), list):
-        restored["pppoe"] = list(_restore_connections(settings["pppoe"], stored))
+        restored["pppoe"] = list(_restore_pppoe_passwords(settings["pppoe"], stored))
     if isinstance(settings.get("notify"), list):
-        restored["notify"] = list(_restore_targets(settings["notify"], stored.notify if stored else ()))
+        restored["notify"] = list(_restore_target_credentials(settings["notify"], stored.notify if stored else ()))
     return restored
 
 
-def _restore_connections(rows: list[ConnectionJson], stored: Settings | None) -> Iterator[ConnectionJson]:
+def _restore_pppoe_passwords(rows: list[ConnectionJson], stored: Settings | None) -> Iterator[ConnectionJson]:
     connections = stored.pppoe if stored else ()
-    passwords = {_account(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections}
+    passwords = {
+        _get_account_key(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections
+    }
     for row in rows:
         if isinstance(row, dict) and not row.get("password"):
-            row = {**row, "password": passwords.get(_account(row, _CONNECTION_ACCOUNT), "")}
+            row = {**row, "password": passwords.get(_get_account_key(row, _CONNECTION_ACCOUNT), "")}
         yield row
 
 
-def _restore_targets(rows: list[TargetJson], targets: Sequence[Target]) -> Iterator[TargetJson]:
-    passwords = {_account(vars(target), _TARGET_ACCOUNT): target.password for target in targets}
+def _restore_target_credentials(rows: list[TargetJson], targets: Sequence[Target]) -> Iterator[TargetJson]:
+    passwords = {_get_account_key(vars(target), _TARGET_ACCOUNT): target.password for target in targets}
     for row in rows:
         if isinstance(row, dict):
-            row = _with_url_path(row, targets)
-            row = {**row, "password": row.get("password") or passwords.get(_account(row, _TARGET_ACCOUNT), "")}
+            row = _restore_url_path(row, targets)
+            row = {**row, "password": row.get("password") or passwords.get(_get_account_key(row, _TARGET_ACCOUNT), "")}
         yield row
 
 
-def _with_url_path(row: TargetJson, targets: Sequence[Target]) -> TargetJson:
+def _restore_url_path(row: TargetJson, targets: Sequence[Target]) -> TargetJson:
     for target in targets:
-        displayed = (target.name, target.kind, masked_address(target.as_dict()))
+        displayed = (target.name, target.kind, mask_address(target.as_dict()))
         if (row.get("name"), row.get("kind"), row.get("address")) == displayed:
             return {**row, "address": target.address}
     return row
 
 
-def _account(row: Mapping[str, object], keys: Sequence[str]) -> tuple[str, ...]:
+def _get_account_key(row: Mapping[str, object], keys: Sequence[str]) -> tuple[str, ...]:
     return tuple(str(row.get(key) or "") for key in keys)

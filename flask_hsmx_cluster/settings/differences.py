@@ -19,14 +19,14 @@ from ..core.settings.json_form import (
     VirtualIPJson,
 )
 from ..core.settings.model import STALE_WAIT_S
-from ..core.settings.notify import masked_address
+from ..core.settings.notify import mask_address
 from ..errors import RequestRefused
 from .api import ConflictingRevision, CurrentSettings, DifferenceList
-from .ports import PortsByNode, own_addresses
+from .ports import PortsByNode, parse_own_addresses
 
-#: In place of a line that one of two settings lacks.
+#: Placeholder for a setting that one of the two revisions lacks.
 ABSENT = "–"
-#: In place of a secret.
+#: Placeholder for a secret.
 HIDDEN = "••••••"
 #: Maximum number of differences in one reply of the agent.
 MAX_DIFFERENCES = 40
@@ -35,7 +35,7 @@ MAX_MOVES = 20
 
 
 class Line(NamedTuple):
-    """One setting in two revisions."""
+    """One row of a comparison: a setting's label, and its values in two revisions."""
 
     label: str
     before: str
@@ -45,36 +45,43 @@ class Line(NamedTuple):
 def lines(settings: SettingsJson) -> dict[str, str]:
     """Return the text of each setting by its label. IP aliases are only counted."""
     return dict(
-        (*_address_lines(settings), *_network_lines(settings), *_account_lines(settings), *_advanced_lines(settings))
+        (
+            *_describe_nodes_and_links(settings),
+            *_describe_networks(settings),
+            *_describe_pppoe_and_targets(settings),
+            *_describe_advanced_settings(settings),
+        )
     )
 
 
-def compare(before: SettingsJson, after: SettingsJson) -> list[Line]:
+def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
     left = lines(before)
     right = lines(after)
-    aliases = [line for line in _pair_lines(_alias_lines(before), _alias_lines(after)) if line.before != line.after]
-    return [*_pair_lines(left, right), *aliases, *_changed_paths(before, after)]
+    aliases = [
+        line for line in _pair_lines(_describe_aliases(before), _describe_aliases(after)) if line.before != line.after
+    ]
+    return [*_pair_lines(left, right), *aliases, *_compare_webhook_paths(before, after)]
 
 
-def _changed_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
+def _compare_webhook_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
     """Yield a line for each webhook whose URL differs only in the part that is not shown."""
     former = {entry["name"]: entry for entry in before.get("notify", [])}
     for entry in after.get("notify", []):
         old = former.get(entry["name"], entry)
-        if old["address"] != entry["address"] and masked_address(old) == masked_address(entry):
+        if old["address"] != entry["address"] and mask_address(old) == mask_address(entry):
             yield Line(Sentence("URL path of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
 
 
-def differences(before: SettingsJson, after: SettingsJson) -> list[Line]:
-    """Return the lines that differ. A changed password is a line that says only that."""
-    changed = [line for line in compare(before, after) if line.before != line.after]
-    changed += _changed_passwords(before.get("pppoe", []), after.get("pppoe", []))
-    changed += _changed_passwords(before.get("notify", []), after.get("notify", []))
+def list_differences(before: SettingsJson, after: SettingsJson) -> list[Line]:
+    """Return the settings that differ. A changed password is reported without its value."""
+    changed = [line for line in compare_settings(before, after) if line.before != line.after]
+    changed += _compare_passwords(before.get("pppoe", []), after.get("pppoe", []))
+    changed += _compare_passwords(before.get("notify", []), after.get("notify", []))
     return changed
 
 
-def _changed_passwords(
+def _compare_passwords(
     before: Sequence[ConnectionJson | TargetJson], after: Sequence[ConnectionJson | TargetJson]
 ) -> Iterator[Line]:
     former = {entry["name"]: entry.get("password") for entry in before}
@@ -83,9 +90,9 @@ def _changed_passwords(
             yield Line(Sentence("Password of %(name)s", name=entry["name"]), HIDDEN, Sentence("changed"))
 
 
-def summary(before: SettingsJson, after: SettingsJson) -> DifferenceList:
-    """Return the differences as the agent's verbs show them: a bounded list, and the number of the others."""
-    changed = differences(before, after)
+def summarise_differences(before: SettingsJson, after: SettingsJson) -> DifferenceList:
+    """Return the differences for a reply of the agent: a bounded list, and the number of omitted differences."""
+    changed = list_differences(before, after)
     return {
         "differences": [
             {"label": line.label, "before": line.before, "after": line.after} for line in changed[:MAX_DIFFERENCES]
@@ -95,14 +102,14 @@ def summary(before: SettingsJson, after: SettingsJson) -> DifferenceList:
 
 
 def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
-    """Return the addresses that go, each with the one to use instead. Both are without a prefix length.
+    """Map each removed address to the address that replaces it. Both are without a prefix length.
 
-    :param first: an address that is listed however many go.
+    :param first: an address that is always listed, even if the list is cut short.
     """
-    former = _places_by_address(before)
-    coming = _places_by_address(after)
+    former = _locate_addresses(before)
+    coming = _locate_addresses(after)
     places = set(coming.values())
-    # An own address that the settings no longer state stays on its interface.
+    # An own address that is dropped from the settings stays on its interface.
     removed = [
         address
         for address, place in former.items()
@@ -112,8 +119,8 @@ def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[st
     return {address: _find_replacement(address, former[address], former, coming) for address in removed[:MAX_MOVES]}
 
 
-def with_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
-    """Return ``before`` with the own addresses that ``after`` replaces although no settings have stated them.
+def add_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
+    """Return ``before`` plus the current own addresses that ``after`` replaces and that were not in the settings.
 
     Without them, going back would leave the new addresses on their interfaces.
 
@@ -123,7 +130,7 @@ def with_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: Po
     for new in after.get("interfaces", []):
         configured = entries[new["port"]]["addresses"] if new["port"] in entries else {}
         present = {
-            node: _static_addresses(port)
+            node: _list_static_addresses(port)
             for node in new["addresses"].keys() - configured.keys()
             for port in ports.get(node, ())
             if port["name"] == new["port"]
@@ -135,17 +142,17 @@ def with_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: Po
     return {**before, "interfaces": list(entries.values())}
 
 
-def _static_addresses(port: PortJson) -> list[str]:
+def _list_static_addresses(port: PortJson) -> list[str]:
     addresses = [
         str(address)
-        for address in own_addresses(port)
+        for address in parse_own_addresses(port)
         if not address_fault(address) and str(address) not in port.get("leased", ())
     ]
     return addresses[:MAX_ADDRESSES]
 
 
-def sides(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRevision]:
-    """Return the revisions that ``mine`` and ``theirs`` mean in a conflict.
+def get_conflict_revisions(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRevision]:
+    """Return the two revisions of a conflict, in the order ``mine``, ``theirs``.
 
     :raises RequestRefused: there is no conflict.
     """
@@ -162,28 +169,32 @@ def sides(current: CurrentSettings) -> tuple[ConflictingRevision, ConflictingRev
     return (conflict, applied) if conflict["mine"] else (applied, conflict)
 
 
-class _Place(NamedTuple):
+class _AddressLocation(NamedTuple):
     kind: str
     port: str
     node: str = ""
 
 
-def _places_by_address(settings: SettingsJson) -> dict[str, _Place]:
+def _locate_addresses(settings: SettingsJson) -> dict[str, _AddressLocation]:
     """Return the addresses that the settings give the gateways; the virtual IPs come first."""
-    places = [(entry["address"], _Place("virtual", entry["port"])) for entry in settings["virtual_ips"]]
+    places = [(entry["address"], _AddressLocation("virtual", entry["port"])) for entry in settings["virtual_ips"]]
     places += [
-        (address, _Place("own", entry["port"], node))
+        (address, _AddressLocation("own", entry["port"], node))
         for entry in settings.get("interfaces", [])
         for node, addresses in entry["addresses"].items()
         for address in addresses
     ]
-    places += [(entry["address"], _Place("networks", entry["port"])) for entry in settings.get("networks", [])]
-    places += [(entry["address"], _Place("aliases", entry["port"])) for entry in settings.get("aliases", [])]
+    places += [
+        (entry["address"], _AddressLocation("networks", entry["port"])) for entry in settings.get("networks", [])
+    ]
+    places += [(entry["address"], _AddressLocation("aliases", entry["port"])) for entry in settings.get("aliases", [])]
     return {str(ip_interface(address).ip): place for address, place in places}
 
 
-def _find_replacement(address: str, place: _Place, former: dict[str, _Place], coming: dict[str, _Place]) -> str:
-    def fitness(other: str) -> tuple[bool, ...]:
+def _find_replacement(
+    address: str, place: _AddressLocation, former: dict[str, _AddressLocation], coming: dict[str, _AddressLocation]
+) -> str:
+    def rank_candidate(other: str) -> tuple[bool, ...]:
         candidate = coming[other]
         replaces = other not in former and coming[other].kind == place.kind
         return (
@@ -195,7 +206,7 @@ def _find_replacement(address: str, place: _Place, former: dict[str, _Place], co
             replaces,
         )
 
-    return max(coming, key=fitness, default="")
+    return max(coming, key=rank_candidate, default="")
 
 
 def _pair_lines(left: dict[str, str], right: dict[str, str]) -> list[Line]:
@@ -203,7 +214,7 @@ def _pair_lines(left: dict[str, str], right: dict[str, str]) -> list[Line]:
 
 
 def _join_texts(*parts: object) -> str:
-    """Join the parts that are texts; ``condition and text`` leaves one out."""
+    """Join the parts that are strings, so that a caller can omit a part with ``condition and text``."""
     return joined([part for part in parts if part and isinstance(part, str)], ", ")
 
 
@@ -211,12 +222,12 @@ def _describe_address(entry: VirtualIPJson | LinkEndJson | NetworkJson) -> str:
     return Sentence("%(address)s on %(port)s", address=entry["address"], port=entry["port"])
 
 
-def _node_name(settings: SettingsJson, node_id: str) -> str:
+def _get_node_name(settings: SettingsJson, node_id: str) -> str:
     names = (node["name"] for node in settings["nodes"] if node["node_id"] == node_id)
     return next(names, "") or Sentence("this gateway")
 
 
-def _address_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
+def _describe_nodes_and_links(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     yield Sentence("Gateways"), ", ".join(node["name"] for node in settings["nodes"])
     for number, vip in enumerate(settings["virtual_ips"], 1):
         yield (
@@ -229,7 +240,7 @@ def _address_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         )
     for link in settings["links"]:
         for node_id, end in link["ends"].items():
-            name = _node_name(settings, node_id)
+            name = _get_node_name(settings, node_id)
             yield (
                 {
                     "sync": Sentence("Sync link, %(name)s", name=name),
@@ -241,12 +252,12 @@ def _address_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for entry in settings.get("interfaces", []):
         for node_id, addresses in entry["addresses"].items():
             label = Sentence(
-                "Own addresses on %(port)s, %(name)s", port=entry["port"], name=_node_name(settings, node_id)
+                "Own addresses on %(port)s, %(name)s", port=entry["port"], name=_get_node_name(settings, node_id)
             )
             yield label, _join_texts(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ"))
 
 
-def _network_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
+def _describe_networks(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for network in settings.get("networks", []):
         yield (
             Sentence("Network %(name)s", name=network["address"]),
@@ -266,14 +277,14 @@ def _network_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         )
 
 
-def _alias_lines(settings: SettingsJson) -> dict[str, str]:
+def _describe_aliases(settings: SettingsJson) -> dict[str, str]:
     return {
         Sentence("IP alias %(address)s", address=alias["address"]): _join_texts(alias["port"], alias.get("note"))
         for alias in settings.get("aliases", [])
     }
 
 
-def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
+def _describe_pppoe_and_targets(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for entry in settings.get("pppoe", []):
         yield (
             Sentence("PPPoE %(name)s", name=entry["name"]),
@@ -291,7 +302,7 @@ def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         yield (
             Sentence("Notification %(name)s", name=target["name"]),
             _join_texts(
-                masked_address(target),
+                mask_address(target),
                 mail and target["security"],
                 target["user"] and Sentence("user %(name)s", name=target["user"]),
                 target["sender"] and Sentence("from %(address)s", address=target["sender"]),
@@ -305,7 +316,7 @@ def _account_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         )
 
 
-def _advanced_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
+def _describe_advanced_settings(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     advanced = settings["advanced"]
     none = Sentence("none")
     wait_s = advanced.get("stale_wait_s", STALE_WAIT_S[1])
@@ -325,7 +336,7 @@ def _advanced_lines(settings: SettingsJson) -> Iterator[tuple[str, str]]:
         none
         if not preferred
         else Sentence(
-            "%(name)s, after %(n)s min", name=_node_name(settings, preferred), n=advanced["preferred_delay_min"]
+            "%(name)s, after %(n)s min", name=_get_node_name(settings, preferred), n=advanced["preferred_delay_min"]
         ),
     )
 

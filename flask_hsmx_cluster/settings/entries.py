@@ -20,7 +20,7 @@ from ..core.web.page import PageResponse, http_status, page, ports, require_vali
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
 from .api import GetSettings, SaveResult
-from .client import FormedSettings, if_formed
+from .client import FormedSettings, get_if_formed
 from .forms import RevisionForm
 
 
@@ -31,11 +31,11 @@ class EntryForm(RevisionForm):
     kind = ""
     #: Name of the entry being changed; empty when adding.
     entry = ""
-    #: The entry's keys, with the values of the fields that the form lacks or the request omits.
+    #: All keys of an entry, with default values for fields that the form lacks or the request omits.
     defaults: Mapping[str, object] = {}
 
     def entered_values(self) -> dict[str, object]:
-        """Return the input by the entry's keys."""
+        """Return the form's input as a dict with the keys of an entry."""
         entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
         return {**self.defaults, **entered, "name": self.entry or self.name.data}
 
@@ -47,7 +47,10 @@ Form = TypeVar("Form", bound=EntryForm)
 
 
 class EntryPage(ABC, Generic[Form]):
-    """The views of such a page. An instance serves one request."""
+    """The views of a page that lists, adds, edits and removes entries of the settings.
+
+    An instance serves one request.
+    """
 
     #: Endpoint and template of the list.
     endpoint: str
@@ -66,13 +69,13 @@ class EntryPage(ABC, Generic[Form]):
         """Add the views. Each keyword is the name of a view method, with its path and endpoint."""
         for action, (path, endpoint) in routes.items():
             method = "GET" if action in ("index", "edit") else "POST"
-            blueprint.add_url_rule(path, endpoint, cls._view(action, endpoint), methods=[method])
+            blueprint.add_url_rule(path, endpoint, cls._build_view(action, endpoint), methods=[method])
 
     @classmethod
-    def _view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
+    def _build_view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
         @needs("view" if action == "index" else "administer")
         def view(**arguments: str) -> PageResponse:
-            current = if_formed(send(GetSettings()))
+            current = get_if_formed(send(GetSettings()))
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
             method: Callable[..., PageResponse] = getattr(cls(current), action)
@@ -84,7 +87,7 @@ class EntryPage(ABC, Generic[Form]):
     def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> PageResponse:
         """Show the list and a form for each kind. The form that was ``submitted`` is open and keeps its input."""
         forms = {
-            kind: submitted if submitted and submitted.kind == kind else form_class(**self.initial())
+            kind: submitted if submitted and submitted.kind == kind else form_class(**self.build_form_arguments())
             for kind, form_class in self.forms.items()
         }
         return self._render(self.endpoint, **{**self.list_context(forms, submitted), **context}), code
@@ -95,7 +98,9 @@ class EntryPage(ABC, Generic[Form]):
 
     def edit(self, name: str, kind: str = "") -> PageResponse:
         kind, data = self.find(name, kind)
-        return self._render(self.edit_template, **self.edit_context(self.forms[kind](**self.initial(**data)), name))
+        return self._render(
+            self.edit_template, **self.edit_context(self.forms[kind](**self.build_form_arguments(**data)), name)
+        )
 
     def change(self, name: str, kind: str = "") -> PageResponse:
         kind, _data = self.find(name, kind)
@@ -126,8 +131,8 @@ class EntryPage(ABC, Generic[Form]):
         """Return the findings that the form shows."""
         return rules.check(model.from_dict(wanted), {self.node_id: ports()})
 
-    def initial(self, **data: object) -> dict[str, object]:
-        """Return the arguments of a form that ignores the request."""
+    def build_form_arguments(self, **data: object) -> dict[str, object]:
+        """Return the constructor arguments for a form that is filled from ``data`` and not from the request."""
         return {"formdata": None, "data": {**data, "base_revision": str(self.revision)}}
 
     def validate_form(self, form: Form) -> SettingsJson | None:
@@ -143,8 +148,8 @@ class EntryPage(ABC, Generic[Form]):
         """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
         require_valid_form(form := RevisionForm())
         if form.base_revision.data != str(self.revision):
-            raise RequestRefused(_outdated_finding().text, _outdated_finding().remedy)
-        review.show_saved(self._propose(change()), len(self.settings["nodes"]) > 1)
+            raise RequestRefused(_build_outdated_finding().text, _build_outdated_finding().remedy)
+        review.flash_save_result(self._propose(change()), len(self.settings["nodes"]) > 1)
         return self.redirect_to_list()
 
     @classmethod
@@ -155,13 +160,13 @@ class EntryPage(ABC, Generic[Form]):
         return review.propose(self.current, wanted, url_for(f".{self.endpoint}"))
 
     def _render(self, template: str, **context: object) -> str:
-        return page(template, held=self.current, action=RevisionForm(**self.initial()), **context)
+        return page(template, held=self.current, action=RevisionForm(**self.build_form_arguments()), **context)
 
     def _save(self, form: Form) -> int | None:
         """Save a form. If that fails, attach the reasons and return the HTTP status."""
         if form.base_revision.data != str(self.revision):
             form.base_revision.data = str(self.revision)
-            form.attach([_outdated_finding()])
+            form.attach([_build_outdated_finding()])
             return 409
         try:
             if (wanted := self.validate_form(form)) is None:
@@ -178,9 +183,9 @@ class EntryPage(ABC, Generic[Form]):
         for warnings in form.findings.values():
             for warning in warnings:
                 show_message(_(joined([warning.text, warning.remedy])), "warn")
-        review.show_saved(result, len(wanted["nodes"]) > 1)
+        review.flash_save_result(result, len(wanted["nodes"]) > 1)
         return None
 
 
-def _outdated_finding() -> Finding:
+def _build_outdated_finding() -> Finding:
     return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

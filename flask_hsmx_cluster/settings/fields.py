@@ -28,7 +28,7 @@ from . import parsing
 MAX_PEER_ADDRESS_LENGTH = 64
 
 
-def hosts(parsed: parsing.ParsedAddress) -> list[Interface]:
+def validate_host_addresses(parsed: parsing.ParsedAddress) -> list[Interface]:
     """Return the parsed addresses. Each must be a valid host address."""
     addresses = parsed.addresses()
     for host in addresses:
@@ -37,8 +37,8 @@ def hosts(parsed: parsing.ParsedAddress) -> list[Interface]:
     return addresses
 
 
-def with_prefix(parsed: parsing.ParsedAddress) -> Interface:
-    """Return one address, whose prefix length must have been written."""
+def require_prefix_length(parsed: parsing.ParsedAddress) -> Interface:
+    """Return a single address, and refuse it if it was entered without a prefix length."""
     if parsed.prefix is None:
         raise ValueError(
             _(
@@ -46,15 +46,15 @@ def with_prefix(parsed: parsing.ParsedAddress) -> Interface:
                 example=f"{parsed.first}/{24 if parsed.first.version == 4 else 64}",
             )
         )
-    return hosts(parsed)[0]
+    return validate_host_addresses(parsed)[0]
 
 
-def interface(text: str, port: str = "") -> Interface:
+def parse_interface(text: str, port: str = "") -> Interface:
     """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
 
     :param port: the port selected next to the field, which the text may repeat.
     """
-    return with_prefix(_parse_on_port(port, text))
+    return require_prefix_length(_parse_on_port(port, text))
 
 
 def reference(text: str) -> Address:
@@ -62,10 +62,10 @@ def reference(text: str) -> Address:
     parsed = _parse_on_port("", text)
     if parsed.prefix is not None:
         raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=parsed.first))
-    return hosts(parsed)[0].ip
+    return validate_host_addresses(parsed)[0].ip
 
 
-def network(text: str) -> AnyNetwork:
+def parse_network(text: str) -> AnyNetwork:
     """Read a network, such as ``10.77.0.0/16``."""
     why = ""
     example = "10.77.0.0/16"
@@ -82,8 +82,8 @@ def network(text: str) -> AnyNetwork:
     raise ValueError(why + _("Write the network with its prefix length, for example %(example)s.", example=example))
 
 
-def several(text: str, read: Callable[[str], object], max_count: int) -> list[str]:
-    """Read a few addresses that commas, semicolons, blanks or line ends separate."""
+def parse_address_list(text: str, read: Callable[[str], object], max_count: int) -> list[str]:
+    """Parse a short list of addresses, separated by commas, semicolons or whitespace."""
     too_many_error = ValueError(_("At most %(n)s addresses.", n=max_count))
     if len(text.strip()) > max_count * parsing.MAX_ADDRESS_LENGTH:
         raise too_many_error
@@ -93,7 +93,7 @@ def several(text: str, read: Callable[[str], object], max_count: int) -> list[st
         if len(addresses) == max_count:
             raise too_many_error
         try:
-            _parsed, after = parsing.take(rest)
+            _parsed, after = parsing.parse_leading_address(rest)
             addresses.append(str(read(rest.removesuffix(after))))
         except ValueError as error:
             raise ValueError(f"{rest.replace(',', ' ').split()[0][:40]}: {error}") from None
@@ -101,17 +101,17 @@ def several(text: str, read: Callable[[str], object], max_count: int) -> list[st
     return addresses
 
 
-def references(text: str) -> list[str]:
+def parse_references(text: str) -> list[str]:
     """Read the addresses that a healthy gateway can reach."""
-    return several(text, reference, MAX_REFERENCES)
+    return parse_address_list(text, reference, MAX_REFERENCES)
 
 
-def end(text: str) -> LinkEndJson:
+def parse_link_end(text: str) -> LinkEndJson:
     """Read an address and its port, such as ``192.168.254.1/30@sync0``, as a link's end."""
     if not text.partition("@")[2].strip():
         raise ValueError(_("Write ADDRESS/PREFIX@INTERFACE, for example 192.168.254.1/30@sync0."))
-    parsed = parsing.single(text)
-    return {"port": parsed.port, "address": str(with_prefix(parsed))}
+    parsed = parsing.parse_single_address(text)
+    return {"port": parsed.port, "address": str(require_prefix_length(parsed))}
 
 
 def virtual_ip(text: str) -> VirtualIPJson:
@@ -122,7 +122,7 @@ def virtual_ip(text: str) -> VirtualIPJson:
         raise ValueError(
             _("There is no option %(name)s. The options are off-subnet and virtual-mac.", name=min(unknown))
         )
-    return {**end(where), "off_subnet": "off-subnet" in flags, "virtual_mac": "virtual-mac" in flags}
+    return {**parse_link_end(where), "off_subnet": "off-subnet" in flags, "virtual_mac": "virtual-mac" in flags}
 
 
 def peer(text: str) -> str:
@@ -148,8 +148,8 @@ def peer(text: str) -> str:
 
 def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
     """Read one address. Refuse an ``@port`` other than the given one, because it would be ignored."""
-    parsed = parsing.single(text)
-    if parsing.port_of(parsed, port) and not port:
+    parsed = parsing.parse_single_address(text)
+    if parsing.resolve_address_port(parsed, port) and not port:
         raise ValueError(_("This field takes no interface. Remove @%(port)s.", port=parsed.port))
     return parsed
 

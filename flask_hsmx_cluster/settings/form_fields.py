@@ -15,14 +15,14 @@ from ..core.web.form_fields import ChoiceField, Ports
 from . import parsing
 
 
-def port_label(port: PortJson) -> str:
+def format_port_label(port: PortJson) -> str:
     """Return a port's label: name, addresses, and whether it lacks a carrier."""
     own = ", ".join(port["addresses"]) or _("no address")
     return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no carrier"))
 
 
 def check_stale_wait(text: str) -> None:
-    """Accept any time in range, not only the choices: the command line may have set another."""
+    """Accept any waiting time within bounds, not only the listed choices: the command line may have set another."""
     low, _default, high = settings.STALE_WAIT_S
     value = parsing.stale_wait(text)
     if value is not None and not low <= value <= high:
@@ -30,7 +30,7 @@ def check_stale_wait(text: str) -> None:
 
 
 class InRange:
-    """Checks a whole number."""
+    """A validator that checks that an integer is within bounds."""
 
     def __init__(self, low: int, high: int) -> None:
         self.low = low
@@ -45,7 +45,7 @@ class InRange:
 
 
 class TimeField(IntegerField):
-    """A whole number of a unit, which may be typed with any unit."""
+    """A duration field. The user may type any unit; the value is an integer in the field's unit."""
 
     widget = TextInput()  # browsers refuse letters in a number input
 
@@ -55,7 +55,7 @@ class TimeField(IntegerField):
 
     def process_formdata(self, valuelist: list[str]) -> None:
         if valuelist:
-            self.data = None  # not the default, if it cannot be read
+            self.data = None  # invalid input must not fall back to the default
             self.data = parsing.parse_time(valuelist[0], self.unit)
 
 
@@ -71,16 +71,16 @@ class PortField(ChoiceField):
     _known: set[str] | None = None
 
     def offer(self, ports: Ports) -> None:
-        """Offer ports, and refuse any other."""
+        """Set the ports to choose from, and refuse any other port."""
         self._known = {port["name"] for port in ports}
-        self._choose_from([(port["name"], port_label(port)) for port in ports], _("%(port)s (not found)"))
+        self._set_choices([(port["name"], format_port_label(port)) for port in ports], _("%(port)s (not found)"))
 
     def suggest(self, ports: Ports) -> None:
         """Suggest port names, but accept any: the peer may have other ports."""
         self._known = None
-        self._choose_from([(port["name"], port["name"]) for port in ports], "%(port)s")
+        self._set_choices([(port["name"], port["name"]) for port in ports], "%(port)s")
 
-    def _choose_from(self, offered: list[tuple[str, str]], unknown: str) -> None:
+    def _set_choices(self, offered: list[tuple[str, str]], unknown: str) -> None:
         if self.data and self.data not in dict(offered):
             offered.append((self.data, unknown % {"port": self.data}))
         self.choices = [("", _("Choose an interface")), *offered]

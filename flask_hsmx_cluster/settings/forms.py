@@ -29,15 +29,15 @@ from .form_fields import PortField, check_stale_wait, number
 
 LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
 _NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
-#: Characters of an address list that are shown again: enough for all addresses of a port.
+#: Maximum length of an address list that the form redisplays, characters. All addresses of a port fit.
 MAX_ADDRESSES_LENGTH = 1024
 
 
 class EndForm(Form):
-    """A port and an address there: both or neither."""
+    """A port and an address on that port. Both fields must be filled in, or neither."""
 
     port = PortField()
-    address = StringField(filters=[clean], validators=[Optional(), parsed_by(fields.interface, "port")])
+    address = StringField(filters=[clean], validators=[Optional(), parsed_by(fields.parse_interface, "port")])
 
     @property
     def is_filled(self) -> bool:
@@ -54,7 +54,7 @@ class EndForm(Form):
         return False
 
     def require(self, message: str) -> bool:
-        """Return whether it is filled in. If not, show a message."""
+        """Return whether the form is filled in. If it is not, attach an error message."""
         if not self.is_filled:
             self.address.errors = [message]
         return self.is_filled
@@ -63,9 +63,9 @@ class EndForm(Form):
         """Return the field that the rest of a finding's path names."""
         return self[path[0] if path and path[0] in self else "address"]
 
-    def end(self) -> LinkEndJson:
+    def to_link_end(self) -> LinkEndJson:
         """Return the input as a link's end in the settings."""
-        return {"port": self.port.data, "address": str(fields.interface(self.address.data, self.port.data))}
+        return {"port": self.port.data, "address": str(fields.parse_interface(self.address.data, self.port.data))}
 
 
 class VirtualIPForm(EndForm):
@@ -74,8 +74,8 @@ class VirtualIPForm(EndForm):
     off_subnet = BooleanField()
     virtual_mac = BooleanField()
 
-    def virtual_ip(self) -> VirtualIPJson:
-        return {**self.end(), "off_subnet": self.off_subnet.data, "virtual_mac": self.virtual_mac.data}
+    def to_virtual_ip(self) -> VirtualIPJson:
+        return {**self.to_link_end(), "off_subnet": self.off_subnet.data, "virtual_mac": self.virtual_mac.data}
 
 
 class LinkForm(Form):
@@ -89,13 +89,17 @@ class InterfaceForm(Form):
     """The own addresses of both gateways on one port."""
 
     port = HiddenField(filters=[clean])
-    mine = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
-    other = TextAreaField(filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.addresses)])
+    mine = TextAreaField(
+        filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.parse_addresses)]
+    )
+    other = TextAreaField(
+        filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.parse_addresses)]
+    )
     apart = BooleanField()
 
-    def row(self) -> interfaces_edit.Row:
-        """Return the input of a valid form."""
-        mine, other = (tuple(interfaces_edit.addresses(field.data)) for field in (self.mine, self.other))
+    def to_row(self) -> interfaces_edit.Row:
+        """Return the input of a valid form as a row of the interfaces table."""
+        mine, other = (tuple(interfaces_edit.parse_addresses(field.data)) for field in (self.mine, self.other))
         return interfaces_edit.Row(self.port.data, mine, other, self.apart.data, False)
 
 
@@ -146,7 +150,7 @@ class SettingsForm(RevisionForm):
     )
     preferred = ChoiceField(choices=[("", Sentence("none"))])
     preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
-    references = TextAreaField(validators=[parsed_by(fields.references)])
+    references = TextAreaField(validators=[parsed_by(fields.parse_references)])
 
     #: The node ids of this gateway and its peer; empty if absent.
     own_id = ""
@@ -163,7 +167,7 @@ class SettingsForm(RevisionForm):
             self.preferred.choices = [("", _("none")), (own_id, _("This gateway")), (peer_id, _("The other gateway"))]
         for vip in (self.vip0, self.vip1):
             vip.form.port.offer(ports)
-        for link in self._links():
+        for link in self._list_link_fields():
             link.mine.form.port.offer(ports)
             if peer_ports is None:
                 link.other.form.port.suggest(ports)
@@ -178,7 +182,7 @@ class SettingsForm(RevisionForm):
         if self.node.data in ("", node_id):
             return False
         self.node.data = node_id
-        for link in self._links():
+        for link in self._list_link_fields():
             mine = link.mine.form
             other = link.other.form
             for name in ("port", "address"):
@@ -196,16 +200,16 @@ class SettingsForm(RevisionForm):
             valid += [self._require_both_ends(link) for link in (self.backup, self.service)]
         return all(valid)
 
-    def fill_other(self, ports: Ports, peer_ports: Ports) -> list[str]:
-        """Fill the other column from the other gateway's ports of the same names.
+    def fill_peer_column(self, ports: Ports, peer_ports: Ports) -> list[str]:
+        """Fill the peer's column with the addresses of the peer's ports that have the same names.
 
         Return the ports of this column that the other gateway does not have, or whose address there is not
         clear: nothing is guessed.
         """
-        mine = [link.mine.form for link in self._links()]
+        mine = [link.mine.form for link in self._list_link_fields()]
         proposals = match_ports(ports, peer_ports, {end.port.data: end.address.data for end in mine})
         unmatched = []
-        for link in self._links():
+        for link in self._list_link_fields():
             name = link.mine.form.port.data
             if name and proposals.get(name):
                 link.other.form.port.data = name
@@ -218,19 +222,19 @@ class SettingsForm(RevisionForm):
         """Return the settings from a valid form."""
         columns = [("mine", self.own_id), ("other", self.peer_id)][: 2 if self.peer_id else 1]
         links: list[LinkJson] = []
-        for kind, link in zip(LINK_KINDS, self._links(), strict=True):
-            ends = {node: link[column].form.end() for column, node in columns if link[column].form.is_filled}
+        for kind, link in zip(LINK_KINDS, self._list_link_fields(), strict=True):
+            ends = {node: link[column].form.to_link_end() for column, node in columns if link[column].form.is_filled}
             if ends:
                 links.append({"kind": kind, "ends": ends})
         return {
             "cluster_id": cluster_id,
             "nodes": list(nodes),
-            "virtual_ips": [vip.form.virtual_ip() for vip in self._virtual_ips()],
+            "virtual_ips": [vip.form.to_virtual_ip() for vip in self._list_filled_virtual_ips()],
             "links": links,
-            "advanced": self._advanced(),
+            "advanced": self._read_advanced(),
         }
 
-    def _advanced(self) -> AdvancedJson:
+    def _read_advanced(self) -> AdvancedJson:
         advanced: AdvancedJson = {
             "heartbeat_ms": self.heartbeat_ms.data,
             "ping_pongs": self.ping_pongs.data,
@@ -238,17 +242,17 @@ class SettingsForm(RevisionForm):
             "boot_hold_s": self.boot_hold_s.data,
             "announce_refresh_s": self.announce_refresh_s.data,
             "stale_wait_s": parsing.stale_wait(self.stale_wait.data),
-            "references": fields.references(self.references.data or ""),
+            "references": fields.parse_references(self.references.data or ""),
         }
         if self.preferred.data:
             advanced["preferred"] = self.preferred.data
             advanced["preferred_delay_min"] = self.preferred_delay_min.data
         return advanced
 
-    def _links(self) -> tuple[FormField, ...]:
+    def _list_link_fields(self) -> tuple[FormField, ...]:
         return self.sync, self.backup, self.service
 
-    def _virtual_ips(self) -> list[FormField]:
+    def _list_filled_virtual_ips(self) -> list[FormField]:
         return [vip for vip in (self.vip0, self.vip1) if vip.form.is_filled]
 
     def _require_both_ends(self, link: FormField) -> bool:
@@ -263,7 +267,7 @@ class SettingsForm(RevisionForm):
     def _field(self, path: list[str]) -> Field | None:
         match path:
             case ["virtual_ips", number, *rest] if number in ("0", "1"):
-                filled = [*self._virtual_ips(), self.vip0, self.vip1]
+                filled = [*self._list_filled_virtual_ips(), self.vip0, self.vip1]
                 return filled[int(number)].form.field_at(rest)
             case ["links", kind, *rest] if kind in LINK_KINDS:
                 column = "mine" if not rest or rest[0] in ("", "self", self.own_id) else "other"
@@ -284,7 +288,7 @@ class SettingsForm(RevisionForm):
         return None
 
 
-def form_data(current: SettingsJson, node_id: str, revision: int) -> dict[str, object]:
+def build_form_data(current: SettingsJson, node_id: str, revision: int) -> dict[str, object]:
     """Return settings as data of a :class:`SettingsForm`."""
     data: dict[str, object] = {"base_revision": str(revision), "node": node_id, **current["advanced"]}
     wait = current["advanced"].get("stale_wait_s", settings.STALE_WAIT_S[1])
@@ -307,21 +311,21 @@ def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> 
     peer_addresses = {port["name"]: port["addresses"] for port in peer_ports}
     matches: dict[str, str | None] = {}
     for port in ports:
-        candidates = _usable_addresses(peer_addresses.get(port["name"], []))
-        own = _usable_addresses([entered.get(port["name"], "")]) or _usable_addresses(port["addresses"])
-        subnets = [fields.interface(address).network for address in own]
-        same_subnet = [item for item in candidates if fields.interface(item).network in subnets]
+        candidates = _filter_usable_addresses(peer_addresses.get(port["name"], []))
+        own = _filter_usable_addresses([entered.get(port["name"], "")]) or _filter_usable_addresses(port["addresses"])
+        subnets = [fields.parse_interface(address).network for address in own]
+        same_subnet = [item for item in candidates if fields.parse_interface(item).network in subnets]
         best = same_subnet or candidates
         matches[port["name"]] = best[0] if len(best) == 1 else None
     return matches
 
 
-def _usable_addresses(items: Sequence[str]) -> list[str]:
+def _filter_usable_addresses(items: Sequence[str]) -> list[str]:
     """Return the addresses that a settings field would take; a port may have others, such as link-local ones."""
     usable = []
     for item in items:
         try:
-            fields.interface(item)
+            fields.parse_interface(item)
         except ValueError:
             continue
         usable.append(item)

@@ -24,11 +24,11 @@ from . import fields
 from .api import ListPeerPorts
 from .client import Send
 
-#: Unmatched ports that are reported, and the characters shown of a name.
+#: Maximum number of unmatched ports to report, and maximum displayed length of a port name.
 MAX_REPORTED = 20
 MAX_NAME_LENGTH = 32
 #: Kinds of dial-up ports. The access concentrator assigns their addresses.
-_DIALLED = frozenset({"ppp", "tun"})
+_DIAL_UP_KINDS = frozenset({"ppp", "tun"})
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class FetchedAddresses:
 
 
 @dataclass(frozen=True)
-class ReadBack:
+class AddressReadBack:
     """A gateway's current addresses on a port, compared with the settings.
 
     :param gateway: its name.
@@ -76,34 +76,34 @@ class ReadBack:
     text: str
 
 
-def static(port: PortJson) -> tuple[str, ...]:
+def list_static_addresses(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses, without malformed ones and those from DHCP or a router."""
     leased = set(port.get("leased", ()))
     usable = []
     for text in port.get("addresses", ()):
         if text not in leased:
             try:
-                usable.append(str(fields.interface(text)))
+                usable.append(str(fields.parse_interface(text)))
             except ValueError:
                 continue
     return tuple(usable)
 
 
-def _manageable_addresses(port: PortJson) -> tuple[str, ...]:
+def _list_manageable_addresses(port: PortJson) -> tuple[str, ...]:
     """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
-    configured = static(port)
+    configured = list_static_addresses(port)
     return configured if len(configured) <= interfaces.MAX_ADDRESSES else ()
 
 
-def addresses(text: str) -> list[str]:
+def parse_addresses(text: str) -> list[str]:
     """Read addresses with prefix lengths from a text in which commas, semicolons, blanks or line ends separate them.
 
     :raises ValueError: with a message for the user.
     """
-    return fields.several(text, fields.interface, interfaces.MAX_ADDRESSES)
+    return fields.parse_address_list(text, fields.parse_interface, interfaces.MAX_ADDRESSES)
 
 
-def cables(settings: SettingsJson, node_id: str) -> list[str]:
+def list_direct_link_ports(settings: SettingsJson, node_id: str) -> list[str]:
     """Return the ports of a gateway's synchronisation and backup links, which have fields of their own."""
     return [
         link["ends"][node_id]["port"]
@@ -112,11 +112,13 @@ def cables(settings: SettingsJson, node_id: str) -> list[str]:
     ]
 
 
-def rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
+def build_rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
     """Return a row for each port that has a static address on this gateway or an entry in the settings."""
     entries = {item["port"]: item for item in settings.get("interfaces", [])}
-    present = {port["name"]: _manageable_addresses(port) for port in ports if port.get("kind") not in _DIALLED}
-    links = cables(settings, node_id)
+    present = {
+        port["name"]: _list_manageable_addresses(port) for port in ports if port.get("kind") not in _DIAL_UP_KINDS
+    }
+    links = list_direct_link_ports(settings, node_id)
     names = [name for name, own in present.items() if (own or name in entries) and name not in links]
     table = []
     for name in [*names, *(name for name in entries if name not in names)]:
@@ -127,17 +129,17 @@ def rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> lis
     return table
 
 
-def leased_ports(ports: Iterable[PortJson]) -> list[str]:
-    """Return the ports whose addresses come from DHCP or a router: there is nothing to enter."""
-    return [port["name"] for port in ports if port.get("leased") and not static(port)]
+def list_dynamic_ports(ports: Iterable[PortJson]) -> list[str]:
+    """Return the ports whose addresses come from DHCP or a router, and so need no configuration."""
+    return [port["name"] for port in ports if port.get("leased") and not list_static_addresses(port)]
 
 
-def crowded_ports(ports: Iterable[PortJson]) -> list[str]:
+def list_ports_over_address_limit(ports: Iterable[PortJson]) -> list[str]:
     """Return the ports with more addresses than the settings can hold. The cluster does not manage them."""
-    return [port["name"] for port in ports if static(port) and not _manageable_addresses(port)]
+    return [port["name"] for port in ports if list_static_addresses(port) and not _list_manageable_addresses(port)]
 
 
-def entries(
+def build_entries(
     settings: SettingsJson, node_id: str, peer_id: str, entered: Iterable[Row], ports: Iterable[PortJson]
 ) -> list[InterfaceJson]:
     """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
@@ -145,7 +147,7 @@ def entries(
     An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
     each gateway's own network settings keep managing the port.
     """
-    present = {port["name"]: _manageable_addresses(port) for port in ports}
+    present = {port["name"]: _list_manageable_addresses(port) for port in ports}
     before = {item["port"]: item for item in settings.get("interfaces", [])}
     by_port = dict(before)
     for row in entered:
@@ -158,7 +160,7 @@ def entries(
     return [by_port[port] for port in sorted(by_port)]
 
 
-def with_addresses(
+def replace_addresses(
     settings: SettingsJson, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
 ) -> SettingsJson:
     """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
@@ -177,8 +179,10 @@ def with_addresses(
     return {**settings, "interfaces": sorted(rest, key=lambda item: item["port"])}
 
 
-def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]) -> FetchedAddresses:
-    """Match the other gateway's ports with those of the section, by identical names only.
+def match_peer_addresses(
+    settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]
+) -> FetchedAddresses:
+    """Match the peer's ports with the rows of the interfaces table, by identical names only.
 
     :param names: of the section's rows.
     :param ports: the peer's ports.
@@ -186,7 +190,7 @@ def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: I
     by_name: dict[str, list[PortJson]] = {}
     for port in ports:
         by_name.setdefault(port["name"], []).append(port)
-    links = cables(settings, peer_id)
+    links = list_direct_link_ports(settings, peer_id)
     matched: dict[str, tuple[str, ...]] = {}
     unmatched = []
     for name in names:
@@ -194,11 +198,11 @@ def fetched(settings: SettingsJson, peer_id: str, names: Sequence[str], ports: I
         if why:
             unmatched.append(why)
         else:
-            matched[name] = _manageable_addresses(by_name[name][0])
+            matched[name] = _list_manageable_addresses(by_name[name][0])
     only_on_peer = [
         name
         for name, same in by_name.items()
-        if name not in names and name not in links and any(static(port) for port in same)
+        if name not in names and name not in links and any(list_static_addresses(port) for port in same)
     ]
     unmatched += [_describe_peer_only(name) for name in only_on_peer[: MAX_REPORTED + 1]]
     messages = [*unmatched[:MAX_REPORTED]]
@@ -214,9 +218,9 @@ def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence
         return _("%(port)s is ambiguous: the other gateway lists it several times.", port=name)
     if name in links:
         return _("%(port)s is a sync or backup link on the other gateway.", port=name)
-    if _manageable_addresses(namesakes[0]):
+    if _list_manageable_addresses(namesakes[0]):
         return ""
-    if static(namesakes[0]):
+    if list_static_addresses(namesakes[0]):
         return _(
             "%(port)s has more than %(n)s addresses on the other gateway. Enter the addresses to keep.",
             port=name,
@@ -237,9 +241,9 @@ def _describe_peer_only(name: str) -> str:
     )
 
 
-def read_back(
+def read_back_addresses(
     settings: SettingsJson, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
-) -> list[ReadBack]:
+) -> list[AddressReadBack]:
     """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's; None: it has not answered.
@@ -254,13 +258,15 @@ def read_back(
     return results
 
 
-def _compare_addresses(port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None) -> ReadBack:
+def _compare_addresses(
+    port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None
+) -> AddressReadBack:
     if ports is None:
-        return ReadBack(port, gateway, wanted, None, False, _("did not answer"))
+        return AddressReadBack(port, gateway, wanted, None, False, _("did not answer"))
     match = next((candidate for candidate in ports if candidate["name"] == port), None)
     if match is None:
-        return ReadBack(port, gateway, wanted, None, False, _("has no such interface"))
-    present = static(match)
+        return AddressReadBack(port, gateway, wanted, None, False, _("has no such interface"))
+    present = list_static_addresses(match)
     missing = [address for address in wanted if address not in present]
     extra = [address for address in present if address not in wanted]
     parts = [_("has %(addresses)s", addresses=", ".join(present) or _("no address"))]
@@ -268,10 +274,10 @@ def _compare_addresses(port: str, gateway: str, wanted: tuple[str, ...], ports: 
         parts.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
     if extra:
         parts.append(_("%(addresses)s is not in these settings", addresses=", ".join(extra)))
-    return ReadBack(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
+    return AddressReadBack(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
 
 
-def ask_peer_ports(send: Send) -> tuple[list[PortJson] | None, ClusterError | None]:
+def fetch_peer_ports(send: Send) -> tuple[list[PortJson] | None, ClusterError | None]:
     """Return the peer's ports, or the error if it does not answer."""
     try:
         return send(ListPeerPorts())["ports"], None

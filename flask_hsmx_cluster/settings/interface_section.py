@@ -16,36 +16,36 @@ from .client import FormedSettings
 from .forms import SettingsForm
 
 
-def form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
-    """Return the section's part of the data of a :class:`SettingsForm`."""
+def build_form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
+    """Return the data of a :class:`SettingsForm` for its interfaces section."""
     return {
         "interfaces": [
             {"port": row.port, "mine": "\n".join(row.mine), "other": "\n".join(row.other), "apart": row.apart}
-            for row in _all_rows(current, ports)[: interfaces.MAX_INTERFACES]
+            for row in _build_page_rows(current, ports)[: interfaces.MAX_INTERFACES]
         ]
     }
 
 
-def _all_rows(current: FormedSettings, ports: Ports) -> list[interface_edit.Row]:
+def _build_page_rows(current: FormedSettings, ports: Ports) -> list[interface_edit.Row]:
     """Return all rows. If there are too many for the page, the configured ones come first: they always fit."""
-    rows = interface_edit.rows(current["settings"], current["node_id"], ports)
+    rows = interface_edit.build_rows(current["settings"], current["node_id"], ports)
     return rows if len(rows) <= interfaces.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
 
 
 def read_entries(form: SettingsForm, current: FormedSettings, ports: Ports) -> list[InterfaceJson]:
-    """Return the section's part of the settings from a valid form."""
-    rows = [row.form.row() for row in form.interfaces]
-    return interface_edit.entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
+    """Return the interface settings that were entered in a valid form."""
+    rows = [row.form.to_row() for row in form.interfaces]
+    return interface_edit.build_entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
 
 
-def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
+def fill_peer_addresses(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
     """Fill the peer's empty fields with its current addresses. Return notes, each as kind and text."""
     try:
         peer_ports = send(ListPeerPorts())["ports"]
     except ClusterError as error:
         return [("warn", f"{_(error.message)} {_(error.remedy)}")]
     names = [row.form.port.data for row in form.interfaces]
-    fetched = interface_edit.fetched(current["settings"], form.peer_id, names, peer_ports)
+    fetched = interface_edit.match_peer_addresses(current["settings"], form.peer_id, names, peer_ports)
     filled = []
     notes = []
     for row in form.interfaces:
@@ -75,21 +75,21 @@ def fetch_into(form: SettingsForm, current: FormedSettings) -> list[tuple[str, s
     return notes or [("warn", _("There is nothing to fill in."))]
 
 
-def template_context(current: FormedSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
-    """Return the section's template context.
+def build_template_context(current: FormedSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
+    """Return the template context of the interfaces section.
 
     :param compare: read the current addresses of both gateways.
     """
     settings = current["settings"]
     node_id = current["node_id"]
     section: dict[str, object] = {
-        "leased": interface_edit.leased_ports(ports),
-        "crowded": interface_edit.crowded_ports(ports),
-        "cables": interface_edit.cables(settings, node_id),
-        "left_out": len(_all_rows(current, ports)[interfaces.MAX_INTERFACES :]),
+        "leased": interface_edit.list_dynamic_ports(ports),
+        "crowded": interface_edit.list_ports_over_address_limit(ports),
+        "cables": interface_edit.list_direct_link_ports(settings, node_id),
+        "left_out": len(_build_page_rows(current, ports)[interfaces.MAX_INTERFACES :]),
     }
     if compare:
-        peer_ports, error = interface_edit.ask_peer_ports(send)
-        section["read_back"] = interface_edit.read_back(settings, node_id, ports, peer_ports)
+        peer_ports, error = interface_edit.fetch_peer_ports(send)
+        section["read_back"] = interface_edit.read_back_addresses(settings, node_id, ports, peer_ports)
         section["unanswered"] = error
     return {"section": section}

@@ -30,7 +30,7 @@ DELIVER_INTERVAL_S = 5.0
 
 
 class SettingsManager(Manager):
-    """Saves settings for good, on trial, or as a dry run."""
+    """Reads and saves settings: permanently, on trial (reverted unless confirmed), or as a dry run."""
 
     def __init__(
         self, cluster: Cluster, store: NodeStore, config: AgentConfig, rpc: PeerRPC, sync: SettingsSync, trials: Trials
@@ -75,7 +75,7 @@ class SettingsManager(Manager):
             yield Proof("settings", Sentence("Settings"), False, text, boot_time_s())
 
     def check_handover(self) -> None:
-        """Refuse if the peer has older settings: it would not serve new addresses."""
+        """Refuse a handover if the peer has older settings: the peer would not serve the new addresses."""
         if (unfit := self._sync.unfit) is not None:
             raise RequestRefused(
                 Sentence("The other gateway has other settings. %(why)s", why=unfit.message), unfit.remedy
@@ -151,8 +151,8 @@ class SettingsManager(Manager):
         revision_state = self._cluster.require_revision_state()
         ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
         after = to_dict(settings)
-        before = differences.with_replaced_addresses(to_dict(revision_state.applied.settings), after, ports)
-        summary = differences.summary(before, after)
+        before = differences.add_replaced_addresses(to_dict(revision_state.applied.settings), after, ports)
+        summary = differences.summarise_differences(before, after)
         return {
             "revision": base_revision,
             "delivered": not self._sync.pending(revision_state),
@@ -169,14 +169,14 @@ class SettingsManager(Manager):
         """Save the settings of a former revision as a new one, with their passwords."""
         number = request.revision
         present = self._cluster.require_revision_state().applied
-        digests = self._stored_digests()
+        digests = self._read_stored_digests()
         if number not in digests:
             raise RequestRefused(
                 Sentence("This gateway does not have revision %(n)s.", n=number),
                 Sentence("Choose one from the list of revisions."),
             )
         wanted = self._store.revisions.revision(digests[number])
-        if obstacle := _restore_obstacle(wanted, present):
+        if obstacle := _describe_restore_obstacle(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
         base_revision = present.number if request.base_revision is None else request.base_revision
         return self._save(wanted.settings, base_revision, request)
@@ -188,7 +188,7 @@ class SettingsManager(Manager):
         A gateway lacks the revisions that came and went while it was away; ``compared_with`` shows such a gap.
         """
         present = self._cluster.require_revision_state().applied
-        digests = self._stored_digests()
+        digests = self._read_stored_digests()
         limit = request.limit
         numbers = sorted(
             (number for number in digests if request.before is None or number < request.before), reverse=True
@@ -206,19 +206,21 @@ class SettingsManager(Manager):
                     "automatic": origin.automatic,
                     "in_force": revision.digest == present.digest,
                     "same_as_in_force": revision.settings == present.settings,
-                    "obstacle": _restore_obstacle(revision, present),
+                    "obstacle": _describe_restore_obstacle(revision, present),
                     "compared_with": older.number if older else None,
-                    **differences.summary(to_dict((older or revision).settings), to_dict(revision.settings)),
+                    **differences.summarise_differences(
+                        to_dict((older or revision).settings), to_dict(revision.settings)
+                    ),
                 }
             )
         return {"revisions": summaries, "more": len(numbers) > limit}
 
-    def _stored_digests(self) -> dict[int, str]:
+    def _read_stored_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()
         return self._store.revisions.kept_revisions((revision_state.applied.digest, *revision_state.lineage))
 
 
-def _restore_obstacle(wanted: Revision, present: Revision) -> str:
+def _describe_restore_obstacle(wanted: Revision, present: Revision) -> str:
     """Return why a revision cannot be restored; empty if it can."""
     former_names, current_names = (
         {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)

@@ -21,7 +21,7 @@ from ..core.values import Address, Interface
 
 #: Longest address or range, including prefix and port, characters.
 MAX_ADDRESS_LENGTH = 120
-#: Left by editors and web pages: byte order mark, soft hyphen, zero-width spaces, direction marks.
+#: Invisible characters in pasted text: byte order mark, soft hyphen, zero-width spaces, direction marks.
 _INVISIBLE = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _DASH = "\\-\u2010-\u2015\u2212~"
 _ENDS = rf"(?=$|[ ,;/@#{_DASH}]|\.\.)"
@@ -30,7 +30,7 @@ _FIRST = re.compile(_ADDRESS + _ENDS, re.I)
 _LAST = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.\.?) ?| to ){_ADDRESS}{_ENDS}", re.I)
 _LAST_NUMBER = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.) ?| to )\.?([0-9]{{1,3}}){_ENDS}")
 _PORT = re.compile(r" ?@ ?([^ ,;/]*)")
-#: No host's address begins like this, so it needs no slash to be known as a netmask, right or wrong.
+#: Matches a netmask, valid or not. No host address begins like this, so no slash is needed to recognise it.
 NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
 _PREFIX = re.compile(
     rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
@@ -38,9 +38,9 @@ _PREFIX = re.compile(
     rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)",
     re.I,
 )
-#: Longest text that is a time, characters.
+#: Maximum length of a duration as text, characters.
 MAX_TIME_LENGTH = 32
-#: The numbers of the advanced settings, each with its unit; a count has none.
+#: The unit of each numeric advanced setting; a count has no unit.
 UNITS = {
     "heartbeat_ms": "ms",
     "ping_pongs": "",
@@ -74,7 +74,7 @@ class ParsedAddress:
     port: str
 
     def addresses(self) -> list[Interface]:
-        """Return every address of it; without a prefix length each is a network of its own."""
+        """Return every address of the range. Without a prefix length, each gets a host prefix."""
         prefix = self.first.max_prefixlen if self.prefix is None else self.prefix
         return [ip_interface(f"{self.first + at}/{prefix}") for at in range(int(self.last) - int(self.first) + 1)]
 
@@ -89,11 +89,11 @@ def tidy(text: str) -> str:
     return " ".join(unicodedata.normalize("NFC", strip_invisible(text)).split())
 
 
-def take(text: str) -> tuple[ParsedAddress, str]:
+def parse_leading_address(text: str) -> tuple[ParsedAddress, str]:
     """Parse the address at the start of a normalised text. Return it and the rest."""
     match = _FIRST.match(text)
     if match is None:
-        raise _invalid_address_error(text.partition(" ")[0])
+        raise _build_invalid_address_error(text.partition(" ")[0])
     first = last = _parse_ip(match[1])
     prefix, at = _parse_prefix(text, match.end(), first, None)
     if match := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
@@ -118,7 +118,7 @@ def parse_address(text: str) -> ParsedAddress:
     """Read a text that is an address or a range, and nothing else."""
     if len(text.strip()) > MAX_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
-    parsed, rest = take(tidy(text))
+    parsed, rest = parse_leading_address(tidy(text))
     if rest:
         raise ValueError(
             _(
@@ -129,7 +129,7 @@ def parse_address(text: str) -> ParsedAddress:
     return parsed
 
 
-def single(text: str) -> ParsedAddress:
+def parse_single_address(text: str) -> ParsedAddress:
     """Read a text that is one address."""
     parsed = parse_address(text)
     if parsed.first != parsed.last:
@@ -137,8 +137,8 @@ def single(text: str) -> ParsedAddress:
     return parsed
 
 
-def address_in(text: str) -> str:
-    """Return the first thing anywhere in a text that looks like an address or a netmask; '' if there is none."""
+def find_address(text: str) -> str:
+    """Return the first substring that looks like an address or a netmask; '' if there is none."""
     if match := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
         return match[0]
     for match in re.finditer(r"[\w:]{4,}", text):
@@ -150,7 +150,7 @@ def address_in(text: str) -> str:
     return ""
 
 
-def port(text: str, known: Collection[str] = ()) -> str:
+def resolve_port_name(text: str, known: Collection[str] = ()) -> str:
     """Return a port's name as the gateway spells it. Linux names are case-sensitive, so an exact match wins."""
     name = tidy(text).lstrip("@ ")
     if name in known:
@@ -159,10 +159,10 @@ def port(text: str, known: Collection[str] = ()) -> str:
     return alike[0] if len(alike) == 1 else name
 
 
-def port_of(parsed: ParsedAddress, default: str, known: Collection[str] = ()) -> str:
+def resolve_address_port(parsed: ParsedAddress, default: str, known: Collection[str] = ()) -> str:
     """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
-    own = port(parsed.port, known)
-    other = port(default, known)
+    own = resolve_port_name(parsed.port, known)
+    other = resolve_port_name(default, known)
     if own and other and own.lower() != other.lower():
         raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=own, other=other[:40]))
     return other or own
@@ -172,10 +172,10 @@ def _parse_ip(text: str) -> Address:
     try:
         return ip_address(text)
     except ValueError:
-        raise _invalid_address_error(text) from None
+        raise _build_invalid_address_error(text) from None
 
 
-def _invalid_address_error(text: str) -> ValueError:
+def _build_invalid_address_error(text: str) -> ValueError:
     why = ""
     if re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,4})+", text):
         why = _("An IPv4 address is four numbers from 0 to 255.")
@@ -216,7 +216,7 @@ def _parse_prefix(text: str, at: int, address: Address, before: int | None) -> t
 
 
 def _parse_prefix_length(text: str, address: Address) -> int:
-    number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets make 24.0 of 24
+    number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets export 24 as 24.0
     if number and int(number[1]) <= address.max_prefixlen:
         return int(number[1])
     hexadecimal = text.lower().startswith("0x")

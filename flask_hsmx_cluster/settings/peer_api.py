@@ -8,7 +8,7 @@ from ..core.rpc import user
 from ..core.rpc.request import PeerRequest
 from ..core.settings.json_form import OfferJson, RevisionJson, read_object
 
-#: A change waits for the peer at most this long, s; building frames there takes most of it.
+#: Timeout of a settings change on the peer, s. The peer spends most of it building network frames.
 CHANGE_TIMEOUT_S = 12.0
 
 UserName = Annotated[str, user.cleaned]
@@ -62,7 +62,7 @@ class SyncRevisions(PeerRequest[SyncState], name="sync", timeout_s=CHANGE_TIMEOU
 
 
 class TrialJson(TypedDict):
-    """``way_back`` is the revision that rolls the trial back."""
+    """A revision on trial, as it is sent to the peer. ``way_back`` is the revision that rolls the trial back."""
 
     way_back: RevisionJson
     within_s: int
@@ -72,7 +72,7 @@ class TrialJson(TypedDict):
 
 
 class TrialOutcome(TypedDict, total=False):
-    """``ended`` and ``reverted`` if a later revision is in force; otherwise the other two."""
+    """The peer's state of a trial. ``ended`` and ``reverted`` are sent if it has applied a later revision."""
 
     ended: bool
     reverted: bool

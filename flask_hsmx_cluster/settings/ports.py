@@ -11,11 +11,11 @@ from ..core.values import Interface
 
 #: The ports of each gateway whose ports are known, by node id.
 PortsByNode = Mapping[str, Sequence[PortJson]]
-#: The same, with each gateway's ports by name.
+#: The ports of each gateway whose ports are known, by node id and then by port name.
 KnownPorts = Mapping[str, Mapping[str, PortJson]]
 
 
-def own_addresses(port: PortJson) -> list[Interface]:
+def parse_own_addresses(port: PortJson) -> list[Interface]:
     """Return a port's own addresses, without malformed ones."""
     addresses = []
     for text in port["addresses"]:

@@ -50,17 +50,17 @@ class Report:
     checked: dict[str, bool] = field(default_factory=dict)
 
     def add(self, check: str, findings: Sequence[Finding]) -> None:
-        """Note the outcome of a check; a warning leaves it passed."""
+        """Record the findings of a check. A check with only warnings counts as passed."""
         self.findings.extend(findings)
         self.checked[check] = self.checked.get(check, True) and not any(finding.blocking for finding in findings)
 
     @property
     def blocking(self) -> list[Finding]:
-        """The findings that forbid going on."""
+        """The findings that block the operation."""
         return [finding for finding in self.findings if finding.blocking]
 
     def as_dict(self) -> PreflightReport:
-        """Return the form of the verb ``preflight``."""
+        """Return the report as the reply to a preflight request."""
         return {
             "findings": [finding.as_dict() for finding in self.findings],
             "checked": [{"key": key, "text": CHECKS[key], "ok": ok} for key, ok in self.checked.items()],

@@ -43,27 +43,27 @@ def validate_ends(ends: object) -> list[str]:
 
 
 @rest.may_disconnect(SaveSettings)
-def saving_disconnects(request: SaveSettings, addresses: Collection[str]) -> bool:
-    return _dry_run_removes(request, addresses)
+def would_save_disconnect(request: SaveSettings, addresses: Collection[str]) -> bool:
+    return _would_remove_address(request, addresses)
 
 
 @rest.may_disconnect(RestoreRevision)
-def restoring_disconnects(request: RestoreRevision, addresses: Collection[str]) -> bool:
-    return _dry_run_removes(request, addresses)
+def would_restore_disconnect(request: RestoreRevision, addresses: Collection[str]) -> bool:
+    return _would_remove_address(request, addresses)
 
 
-def _dry_run_removes(request: SaveSettings | RestoreRevision, addresses: Collection[str]) -> bool:
+def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Collection[str]) -> bool:
     if request.dry_run:
         return False
     try:
         preview = send(request.from_json(request.to_json() | {"dry_run": True}))
     except ClusterError:
-        return False  # the request itself says why
+        return False  # the real request will fail too, and report the error
     return any(address in preview.get("moves", ()) for address in addresses)
 
 
 @rest.may_disconnect(RevertSettings)
-def reverting_disconnects(request: RevertSettings, addresses: Collection[str]) -> bool:
+def would_revert_disconnect(request: RevertSettings, addresses: Collection[str]) -> bool:
     cluster = send(GetStatus())["cluster"]
     trial = cluster.get("unconfirmed") if cluster else None
     if not trial or request.revision not in (None, trial["revision"]):
@@ -72,10 +72,10 @@ def reverting_disconnects(request: RevertSettings, addresses: Collection[str]) -
 
 
 @rest.may_disconnect(ResolveConflict)
-def resolving_disconnects(request: ResolveConflict, addresses: Collection[str]) -> bool:
+def would_resolve_disconnect(request: ResolveConflict, addresses: Collection[str]) -> bool:
     current = send(GetSettings())
     if current["conflict"] is None or current["settings"] is None:
         return False
-    mine, theirs = differences.sides(current)
+    mine, theirs = differences.get_conflict_revisions(current)
     kept = mine if request.keep == "mine" else theirs
     return any(address in differences.moves(current["settings"], kept["settings"], address) for address in addresses)

@@ -24,19 +24,19 @@ from . import fields, parsing
 
 #: Paths of addresses (``*``: each entry), with the strict parser and the lenient one.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
-    "interfaces.*.addresses.*.*": (ip_interface, fields.interface),
-    "routes.*.destination": (ip_network, fields.network),
+    "interfaces.*.addresses.*.*": (ip_interface, fields.parse_interface),
+    "routes.*.destination": (ip_network, fields.parse_network),
     "routes.*.via": (ip_address, fields.reference),
     "networks.*.dns": (ip_address, fields.reference),
     "advanced.references.*": (ip_address, fields.reference),
 }
 #: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
 _SHARED_PORT_ENTRIES = ("virtual_ips.*", "networks.*", "aliases.*", "routes.*")
-#: Misspelt keys reported at once: the same mistake may be in each row of a long list.
+#: Maximum number of misspelt keys to report: the same mistake may be in each row of a long list.
 MAX_MISSPELT_KEYS = 10
-#: Ignored keys that an answer lists.
+#: Maximum number of ignored keys that a reply lists.
 MAX_IGNORED = 100
-#: A longer key resembles no field.
+#: A key longer than this is never treated as a misspelt field name.
 MAX_KEY_LENGTH = 60
 _SHORT_WORD_LENGTH = 4
 _TIME_UNITS = ("ms", "s", "sec", "secs", "seconds", "min", "mins", "minutes", "h", "hours")
@@ -51,19 +51,19 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
     :raises ChecksFailed: names the field that is not understood.
     """
     if isinstance(settings, dict) and isinstance(settings.get("aliases"), list):
-        with _blaming("aliases"):
+        with _report_errors_for_field("aliases"):
             settings["aliases"] = list(islice(_expand_ranges(settings["aliases"]), MAX_ALIASES + 1))
     list_ports = cache(list_ports)
     for pattern in _SHARED_PORT_ENTRIES:
         _normalise_entries(settings, pattern, list_ports)
     _normalise_entries(settings, "links.*.ends.*")
     for pattern, (parse_strictly, parse_leniently) in _ADDRESSES.items():
-        for holder, key, path in _find_texts(settings, pattern):
-            with _blaming(path):
-                if not _parses(parse_strictly, holder[key]):
+        for holder, key, path in _find_strings(settings, pattern):
+            with _report_errors_for_field(path):
+                if not _can_parse(parse_strictly, holder[key]):
                     holder[key] = str(parse_leniently(holder[key]))
-    for holder, key, path in _find_texts(settings, "advanced.*"):
-        with _blaming(path):
+    for holder, key, path in _find_strings(settings, "advanced.*"):
+        with _report_errors_for_field(path):
             if key == "stale_wait_s":
                 holder[key] = parsing.stale_wait(holder[key])
             elif key in parsing.UNITS:
@@ -79,12 +79,12 @@ def normalise_duration(name: str, value: object) -> object:
     """Return an argument such as ``"5min"`` in seconds. A number without a unit must be a JSON number."""
     if not isinstance(value, str) or value.strip().isdecimal():
         return value
-    with _blaming(name):
+    with _report_errors_for_field(name):
         return parsing.parse_time(value, "s")
 
 
 @contextmanager
-def _blaming(path: str) -> Iterator[None]:
+def _report_errors_for_field(path: str) -> Iterator[None]:
     """Turn a ``ValueError`` into a finding about a field."""
     try:
         yield
@@ -94,15 +94,15 @@ def _blaming(path: str) -> Iterator[None]:
 
 
 def _normalise_entries(data: object, pattern: str, list_ports: Callable[[], Collection[str]] = tuple) -> None:
-    """Rewrite ``address`` and ``port`` of the entries at a path."""
-    for entry, _key, path in _find_texts(data, f"{pattern}.address"):
-        with _blaming(path):
-            if not _parses(ip_interface, entry["address"]):
+    """Normalise ``address`` and ``port`` of the entries at a path, in place."""
+    for entry, _key, path in _find_strings(data, f"{pattern}.address"):
+        with _report_errors_for_field(path):
+            if not _can_parse(ip_interface, entry["address"]):
                 _normalise_address(entry, needs_prefix="aliases" not in pattern)
-    for entry, _key, path in _find_texts(data, f"{pattern}.port"):
+    for entry, _key, path in _find_strings(data, f"{pattern}.port"):
         name = entry["port"]
-        with _blaming(path):
-            entry["port"] = parsing.port(name, list_ports() if name != name.lower() else ())
+        with _report_errors_for_field(path):
+            entry["port"] = parsing.resolve_port_name(name, list_ports() if name != name.lower() else ())
 
 
 def _expand_ranges(aliases: list[Any]) -> Iterator[Any]:
@@ -110,31 +110,33 @@ def _expand_ranges(aliases: list[Any]) -> Iterator[Any]:
     for entry in aliases:
         parsed = None
         if isinstance(entry, dict) and isinstance(entry.get("address"), str):
-            with suppress(ValueError):  # it is reported later, with its place
+            with suppress(ValueError):  # an invalid address is reported later, with its field
                 parsed = parsing.parse_address(entry["address"])
         if parsed is None or parsed.first == parsed.last:
             yield entry
         else:
             port = f"@{parsed.port}" if parsed.port else ""
-            yield from ({**entry, "address": f"{host}{port}"} for host in fields.hosts(parsed))
+            yield from ({**entry, "address": f"{host}{port}"} for host in fields.validate_host_addresses(parsed))
 
 
 def _normalise_address(entry: dict[str, Any], *, needs_prefix: bool) -> None:
-    parsed = parsing.single(entry["address"])
+    parsed = parsing.parse_single_address(entry["address"])
     separate_port = entry.get("port", "")
-    entry["address"] = str(fields.with_prefix(parsed) if needs_prefix else fields.hosts(parsed)[0])
+    entry["address"] = str(
+        fields.require_prefix_length(parsed) if needs_prefix else fields.validate_host_addresses(parsed)[0]
+    )
     if parsed.port and isinstance(separate_port, str):
-        entry["port"] = parsing.port_of(parsed, separate_port)
+        entry["port"] = parsing.resolve_address_port(parsed, separate_port)
 
 
-def _parses(read: Callable[[str], object], text: str) -> bool:
+def _can_parse(read: Callable[[str], object], text: str) -> bool:
     with suppress(ValueError):
         read(text)
         return True
     return False
 
 
-def _find_texts(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any, Any, str]]:
+def _find_strings(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any, Any, str]]:
     """Yield container, key and full path of each string at a path."""
     if not isinstance(holder, dict | list) or len(holder) > MAX_ALIASES:
         return
@@ -142,13 +144,13 @@ def _find_texts(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any,
     for key in list(holder) if isinstance(holder, dict) else range(len(holder)):
         if step in ("*", key):
             if remainder:
-                yield from _find_texts(holder[key], remainder, f"{prefix}{key}.")
+                yield from _find_strings(holder[key], remainder, f"{prefix}{key}.")
             elif isinstance(holder[key], str):
                 yield holder, key, f"{prefix}{key}"
 
 
 def drop_own_keys(data: object, kind: Any, name: str) -> list[str]:
-    """Remove a program's own keys, at any depth, and return their paths. Values are not checked.
+    """Remove the custom keys that a client has added, at any depth, and return their paths. Values are not checked.
 
     :param kind: the data's type, such as ``Settings``.
     :param name: the data's key in the request.
@@ -187,27 +189,27 @@ def _find_records(data: object, kind: Any, path: str) -> Iterator[tuple[dict[str
 
 
 def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
-    """Return whether an unknown key is a near miss of a field. More counts as one if the field itself is missing."""
-    if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # _name and $schema are marked as a program's own
+    """Return whether an unknown key looks like a misspelt field name. The match is looser if the field is missing."""
+    if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # keys such as _name and $schema are always custom
         return False
     missing = field not in holder
-    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):  # ip_aliases
+    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):  # for example ip_aliases for aliases
         return True
-    typed = _stem_of(key)
-    wanted = _stem_of(field)
+    typed = _stem_key(key)
+    wanted = _stem_key(field)
     if abs(len(typed) - len(wanted)) > 1:
         return False
     if sorted(typed) == sorted(wanted):
         return True
     matcher = SequenceMatcher(None, typed, wanted)
     wrong_letters = max(len(typed), len(wanted)) - sum(block.size for block in matcher.get_matching_blocks())
-    if len(wanted) <= _SHORT_WORD_LENGTH:  # one letter makes another word: notes and nodes, sort and port
+    if len(wanted) <= _SHORT_WORD_LENGTH:  # short words differ by one letter: notes and nodes, sort and port
         return wrong_letters == 1 and (missing or len(typed) != len(wanted))
     return wrong_letters <= (2 if missing and len(wanted) > 2 * _SHORT_WORD_LENGTH else 1)
 
 
 @lru_cache(maxsize=256)
-def _stem_of(key: str) -> str:
+def _stem_key(key: str) -> str:
     """Return a key without case, separators, unit of time and plural."""
     words = re.split("[ _-]+", re.sub("(?<=[a-z])(?=[A-Z])", "_", key).lower())
     if len(words) > 1 and words[-1] in _TIME_UNITS:

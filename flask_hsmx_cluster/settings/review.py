@@ -36,7 +36,7 @@ from ..errors import ClusterError
 from . import differences
 from .api import DifferenceList, SaveResult, SaveSettings
 from .client import FormedSettings
-from .warnings import virtual_mac_warnings
+from .warnings import fetch_virtual_mac_warnings
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
 
@@ -55,14 +55,17 @@ class AddressChange(NamedTuple):
 
 
 class Changes(DifferenceList):
-    """What ``parts/revision_changes.html`` shows. ``within_s`` is None if the change needs no confirmation."""
+    """The data of the template ``parts/revision_changes.html``. ``within_s`` is None if no confirmation is needed."""
 
     moves: list[AddressChange]
     within_s: int | None
 
 
 class Banner(TypedDict):
-    """What ``parts/revision_trial.html`` shows. ``back`` is how the page's own address changes on a rollback."""
+    """The data of the template ``parts/revision_trial.html``.
+
+    ``back`` is the page's change of address on a rollback.
+    """
 
     waiting: UnconfirmedRevision | None
     reverted: TrialRevision | None
@@ -71,7 +74,7 @@ class Banner(TypedDict):
 
 
 def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, editable: bool = False) -> SaveResult:
-    """Save settings as the form's button says, and return the agent's answer. A review ends the request instead.
+    """Save settings and return the agent's reply. If the form's button asks for a review, abort with the review page.
 
     :param current: the settings that the change is based on.
     :param editable: the view shows its form again for the action ``edit``.
@@ -79,7 +82,7 @@ def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, edit
     action = request.form.get("action")
     if action in ("review", "try"):
         preview = preview_changes(current, wanted)
-        warnings = virtual_mac_warnings(current["settings"], wanted, send)
+        warnings = fetch_virtual_mac_warnings(current["settings"], wanted, send)
         risky = warnings or any(move.yours for move in preview["moves"])
         if preview["differences"] and (action == "review" or risky):
             fields = [(name, value) for name, value in request.form.items(multi=True) if name != "action"]
@@ -107,7 +110,7 @@ def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, edit
     return send(SaveSettings(settings=wanted, base_revision=current["revision"]))
 
 
-def show_saved(result: SaveResult, paired: bool) -> None:
+def flash_save_result(result: SaveResult, paired: bool) -> None:
     """Flash the result of saving settings.
 
     :param paired: this gateway has a peer.
@@ -136,25 +139,25 @@ def _needs_trial(current: FormedSettings, wanted: SettingsJson) -> bool:
 def preview_changes(current: FormedSettings, wanted: SettingsJson) -> Changes:
     """Return what saving the settings would change."""
     after = to_dict(from_dict(wanted))
-    before = differences.with_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
-    moves = link_moves(differences.moves(before, after, first=_own_address()))
+    before = differences.add_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
+    moves = build_address_changes(differences.moves(before, after, first=_get_requested_address()))
     within_s = CONFIRM_TIMEOUT_S if _needs_trial(current, wanted) else None
-    return {**differences.summary(before, after), "moves": moves, "within_s": within_s}
+    return {**differences.summarise_differences(before, after), "moves": moves, "within_s": within_s}
 
 
-def link_moves(moves: dict[str, str]) -> list[AddressChange]:
-    """Return moves with their links. If the request's own address goes, only that move is returned."""
-    own = _own_address()
-    changed = [AddressChange(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
+def build_address_changes(moves: dict[str, str]) -> list[AddressChange]:
+    """Return the address changes with their new URLs. If the browser's address is removed, return only that change."""
+    own = _get_requested_address()
+    changed = [AddressChange(old, new, _build_page_url(new), old == own) for old, new in moves.items() if new]
     return [move for move in changed if move.yours] or changed[:2]
 
 
-def banner(status: Status | None) -> Banner:
+def build_trial_banner(status: Status | None) -> Banner:
     """Return the banner about settings on trial.
 
     :param status: the page's, if it has one.
     """
-    with suppress(ClusterError):  # the page reports that itself
+    with suppress(ClusterError):  # the page itself reports an agent that does not answer
         status = status or send(GetStatus())
     cluster = status["cluster"] if status else None
     waiting = cluster.get("unconfirmed") if cluster else None
@@ -162,12 +165,14 @@ def banner(status: Status | None) -> Banner:
         "waiting": waiting,
         "reverted": cluster.get("reverted") if cluster else None,
         "form": ActionForm(formdata=None) if waiting else None,
-        "back": next((move for move in link_moves(waiting["moves_back"]) if move.yours), None) if waiting else None,
+        "back": next((move for move in build_address_changes(waiting["moves_back"]) if move.yours), None)
+        if waiting
+        else None,
     }
 
 
-def _own_address() -> str:
-    """Return the gateway's address that the browser uses; empty if it uses a name and the server does not tell."""
+def _get_requested_address() -> str:
+    """Return the gateway's IP address that the browser has connected to; empty if it is unknown."""
     with suppress(ValueError):
         return str(ip_address(urlsplit(request.host_url).hostname or ""))
     connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
@@ -177,7 +182,7 @@ def _own_address() -> str:
     return ""
 
 
-def _url_at(address: str) -> str:
+def _build_page_url(address: str) -> str:
     host = f"[{address}]" if ":" in address else address
     with suppress(ValueError):
         host += f":{port}" if (port := urlsplit(request.host_url).port) else ""

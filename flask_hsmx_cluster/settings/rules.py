@@ -14,8 +14,8 @@ from ..core.settings.addressing import (
     PORT_NAME,
     UNKNOWN_GATEWAY_REMEDY,
     address_fault,
-    address_finding,
-    overlap,
+    build_address_finding,
+    networks_overlap,
 )
 from ..core.settings.model import (
     ANNOUNCE_REFRESH_S,
@@ -33,7 +33,7 @@ from ..core.settings.model import (
 )
 from ..core.values import Address
 from ..errors import Finding
-from .ports import KnownPorts, PortsByNode, own_addresses
+from .ports import KnownPorts, PortsByNode, parse_own_addresses
 from .sections import interfaces as interfaces_rules
 from .sections import networks as networks_rules
 from .sections import notify as notify_rules
@@ -59,7 +59,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
         ports of another one is not checked.
     """
     now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
-    known = interfaces_rules.with_configured_addresses(settings, now)
+    known = interfaces_rules.overlay_configured_addresses(settings, now)
     return [
         *_check_nodes(settings),
         *_check_virtual_ips(settings),
@@ -77,7 +77,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
     ]
 
 
-def detection_ms(settings: Settings) -> float:
+def compute_detection_ms(settings: Settings) -> float:
     """Return how long it takes at most to find the peer dead: 1.25 intervals, then probes 10 ms apart."""
     return 1.25 * settings.advanced.heartbeat_ms + settings.advanced.ping_pongs * 10
 
@@ -132,9 +132,9 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
         yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
         if fault := address_fault(vip.address):
-            yield address_finding(vip.address, fault, f"virtual_ips.{at}.address")
+            yield build_address_finding(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
-            yield _no_port(f"virtual_ips.{at}.port")
+            yield _build_no_port_finding(f"virtual_ips.{at}.port")
         for earlier in settings.virtual_ips[:at]:
             if earlier.address.ip == vip.address.ip:
                 yield Finding(
@@ -159,7 +159,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
                 )
 
 
-def _no_port(field: str) -> Finding:
+def _build_no_port_finding(field: str) -> Finding:
     return Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), field)
 
 
@@ -179,7 +179,7 @@ def _check_virtual_ip_ports(settings: Settings, known: KnownPorts) -> Iterator[F
                     ),
                     f"virtual_ips.{at}.port",
                 )
-            elif not vip.off_subnet and not any(vip.address.ip in own.network for own in own_addresses(port)):
+            elif not vip.off_subnet and not any(vip.address.ip in own.network for own in parse_own_addresses(port)):
                 yield Finding(
                     "off_subnet",
                     Sentence(
@@ -235,9 +235,9 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
 def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     where = f"links.{link.kind}.{node_id}"
     if not PORT_NAME.fullmatch(end.port):
-        yield _no_port(f"{where}.port")
+        yield _build_no_port_finding(f"{where}.port")
     if fault := address_fault(end.address):
-        yield address_finding(end.address, fault, f"{where}.address")
+        yield build_address_finding(end.address, fault, f"{where}.address")
 
 
 def _check_ends_together(link: Link) -> Iterator[Finding]:
@@ -295,9 +295,9 @@ def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> 
     """
     where = f"ends.{kind}"
     if not PORT_NAME.fullmatch(end.port):
-        return [_no_port(f"{where}.port")]
+        return [_build_no_port_finding(f"{where}.port")]
     if fault := address_fault(end.address):
-        return [address_finding(end.address, fault, f"{where}.address")]
+        return [build_address_finding(end.address, fault, f"{where}.address")]
     return list(_check_end_port({port["name"]: port for port in ports}, name, end, where))
 
 
@@ -310,7 +310,7 @@ def _check_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, wher
             Sentence("Choose another interface."),
             f"{where}.port",
         )
-    elif all(end.address.ip != own.ip for own in own_addresses(port)):
+    elif all(end.address.ip != own.ip for own in parse_own_addresses(port)):
         yield Finding(
             "address_missing",
             Sentence(
@@ -339,7 +339,7 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
                     Sentence("Choose another interface."),
                     f"{where}.port",
                 )
-            if overlap(first.address, second.address):
+            if networks_overlap(first.address, second.address):
                 yield Finding(
                     "same_subnet",
                     Sentence(
@@ -357,7 +357,7 @@ def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Find
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     for ports in known.values():
         for port in ports.values():
-            own.update(address.ip for address in own_addresses(port))
+            own.update(address.ip for address in parse_own_addresses(port))
     for at, vip in enumerate(settings.virtual_ips):
         if address_fault(vip.address):
             continue
@@ -370,7 +370,7 @@ def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Find
             )
         for link in settings.links if PORT_NAME.fullmatch(vip.port) else ():
             for end in link.ends.values():
-                if end.port != vip.port and overlap(end.address, vip.address) and vip.address.ip not in own:
+                if end.port != vip.port and networks_overlap(end.address, vip.address) and vip.address.ip not in own:
                     yield Finding(
                         "subnet_overlap",
                         Sentence(
@@ -408,14 +408,14 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
             "advanced.preferred",
         )
     lease_ms = advanced.lease_s * 1000
-    if lease_ms <= detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
+    if lease_ms <= compute_detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
         yield Finding(
             "lease_too_short",
             Sentence(
                 "The address lease of %(seconds)s s is too short. It must exceed the failure detection "
                 "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
                 seconds=advanced.lease_s,
-                ms=f"{detection_ms(settings):.0f}",
+                ms=f"{compute_detection_ms(settings):.0f}",
                 heartbeat_ms=4 * advanced.heartbeat_ms,
             ),
             Sentence("Make the lease longer, or the heartbeat interval shorter."),
@@ -450,7 +450,7 @@ def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding
                 Sentence("Remove one."),
                 where,
             )
-        elif address in ours or _is_own(address, known):
+        elif address in ours or _is_own_address(address, known):
             yield Finding(
                 "reference_is_own",
                 Sentence(
@@ -464,8 +464,10 @@ def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding
             yield from _check_on_link(settings, known, address, where)
 
 
-def _is_own(address: Address, known: KnownPorts) -> bool:
-    return any(own.ip == address for ports in known.values() for port in ports.values() for own in own_addresses(port))
+def _is_own_address(address: Address, known: KnownPorts) -> bool:
+    return any(
+        own.ip == address for ports in known.values() for port in ports.values() for own in parse_own_addresses(port)
+    )
 
 
 def _check_on_link(settings: Settings, known: KnownPorts, address: Address, where: str) -> Iterator[Finding]:
@@ -475,7 +477,7 @@ def _check_on_link(settings: Settings, known: KnownPorts, address: Address, wher
         ports = known.get(node.node_id)
         if ports is None:
             continue
-        if not any(address in own.network for port in ports.values() for own in own_addresses(port)):
+        if not any(address in own.network for port in ports.values() for own in parse_own_addresses(port)):
             yield Finding(
                 "reference_off_link",
                 Sentence(
@@ -487,5 +489,5 @@ def _check_on_link(settings: Settings, known: KnownPorts, address: Address, wher
 
 
 def missing(settings: Settings) -> list[Finding]:
-    """Return which passwords are missing; for the agent, which knows the stored ones."""
+    """Return a finding for each missing password. Only the agent can check this: it knows the stored passwords."""
     return pppoe_rules.check_passwords(settings) + notify_rules.check_passwords(settings)

@@ -31,7 +31,7 @@ from ..core.store.store import NodeStore, PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from . import address_conflicts, api, checks, rules
 from .credentials import with_stored_credentials
-from .differences import with_replaced_addresses
+from .differences import add_replaced_addresses
 from .peer_api import (
     AbortRevision,
     Acknowledgement,
@@ -41,21 +41,21 @@ from .peer_api import (
     SyncRevisions,
     SyncState,
 )
-from .ports import PortsByNode, own_addresses
-from .sections.networks import entries
-from .sections.notify import check_peer
+from .ports import PortsByNode, parse_own_addresses
+from .sections.networks import list_networks_and_aliases
+from .sections.notify import check_peer_protocol
 
 log = logging.getLogger(__name__)
 #: A revision that the peer prepared but never applied may be overridden after this time, s.
 PREPARED_LIFETIME_S = 30.0
 #: Maximum interval between synchronisations, s, even if nothing has changed.
 SYNC_INTERVAL_S = 30.0
-#: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
+#: Undelivered settings raise an alarm only after this delay, s, because the peer's web app may be starting.
 UNDELIVERED_ALARM_DELAY_S = 15.0
 
 
 class SettingsSync:
-    """Changes settings on both gateways, and brings them together after an absence."""
+    """Applies settings changes on both gateways, and resynchronises them after one gateway was unreachable."""
 
     def __init__(
         self, cluster: Cluster, store: NodeStore, heartbeat: HeartbeatService, config: AgentConfig, rpc: PeerRPC
@@ -65,7 +65,8 @@ class SettingsSync:
         self._heartbeat = heartbeat
         self._config = config
         self._rpc = rpc
-        #: Each checks what must be reachable over changed links. It takes their routes by kind, and the peer's name.
+        #: Functions that check the connectivity of changed links. Each takes the routes by link kind, and the peer's
+        #: name.
         self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
@@ -84,7 +85,7 @@ class SettingsSync:
     def propose(
         self, settings: Settings, base_revision: int, on_drafted: Callable[[Revision, Settings], None] | None = None
     ) -> api.SaveResult:
-        """Put new settings in force on both gateways, or here alone while the other is absent.
+        """Apply new settings on both gateways, or only on this gateway while the peer is unreachable.
 
         :param base_revision: number of the revision that they were edited from.
         :param on_drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
@@ -99,16 +100,16 @@ class SettingsSync:
                     "delivered": not self.pending(revision_state),
                     "unprobed": 0,
                 }
-            unprobed = address_conflicts.unprobed(_new_entries(settings, present))
-            revision = self._draft(revision_state, settings)
+            unprobed = address_conflicts.count_unprobed(_list_new_shared_addresses(settings, present))
+            revision = self._draft_revision(revision_state, settings)
             if on_drafted:
-                on_drafted(revision, from_dict(with_replaced_addresses(to_dict(present), to_dict(settings), ports)))
+                on_drafted(revision, from_dict(add_replaced_addresses(to_dict(present), to_dict(settings), ports)))
             return {"revision": revision.number, "delivered": self._commit(revision), "unprobed": unprobed}
 
     def validate(
         self, revision_state: RevisionState, settings: Settings, base_revision: int, probe: bool = True
     ) -> PortsByNode:
-        """Raise unless the settings can follow those in force. Return the ports that they were checked against.
+        """Validate new settings against the applied revision. Return the ports that they were checked against.
 
         :param probe: also ask the peer, and try new addresses and links.
         """
@@ -131,7 +132,7 @@ class SettingsSync:
             )
         if settings == present:
             return {}
-        if settings.cluster_id != present.cluster_id or _node_ids(settings) != _node_ids(present):
+        if settings.cluster_id != present.cluster_id or _collect_node_ids(settings) != _collect_node_ids(present):
             raise ChecksFailed(
                 [
                     Finding(
@@ -154,7 +155,7 @@ class SettingsSync:
                 with suppress(ClusterError):
                     self._commit(revision)
             with cluster.state_lock:
-                revision_state = self._drop_expired(cluster.require_revision_state())
+                revision_state = self._drop_expired_revision(cluster.require_revision_state())
                 # The peer may be saving a later revision at this moment, which ends the trial.
                 if revision_state.applied.digest == revision.parent and revision_state.prepared in (None, revision):
                     reverted = revisions.apply(replace(revision_state, prepared=revision), revision.digest)
@@ -165,17 +166,19 @@ class SettingsSync:
         """Save one of the two conflicting settings as a new revision."""
         with self._cluster.change():
             revision_state = self._cluster.require_revision_state()
-            settings = revisions.chosen(revision_state, request.keep, self._cluster.node_id)
+            settings = revisions.choose_conflict_settings(revision_state, request.keep, self._cluster.node_id)
             self._check(settings, revision_state.applied.settings)
-            revision = self._draft(revision_state, settings, overrules=revision_state.conflict)
+            revision = self._draft_revision(revision_state, settings, overrules=revision_state.conflict)
             self._commit(revision)
             return {"revision": revision.number}
 
     def pending(self, revision_state: RevisionState) -> bool:
-        """Whether the peer has yet to take over the settings in force here."""
+        """Whether the peer has yet to apply this gateway's current revision."""
         return self._cluster.has_peer(revision_state) and revision_state.pending
 
-    def _draft(self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None) -> Revision:
+    def _draft_revision(
+        self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None
+    ) -> Revision:
         cluster = self._cluster
         name = self._config.node_name
         return revisions.draft(
@@ -183,7 +186,7 @@ class SettingsSync:
         )
 
     def _check(self, settings: Settings, present: Settings, probe: bool = True) -> PortsByNode:
-        """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
+        """Raise :class:`ChecksFailed` if new settings are invalid on either gateway."""
         cluster = self._cluster
         peer_info = self._store.peer()
         if settings.peer_of(cluster.node_id) and peer_info is not None and peer_info.protocol < settings.protocol:
@@ -192,15 +195,15 @@ class SettingsSync:
                 "%(name)s has an older version that does not know all of these settings.", name=peer_info.name
             )
             raise ChecksFailed(
-                check_peer(settings, peer_info.name, peer_info.protocol)
+                check_peer_protocol(settings, peer_info.name, peer_info.protocol)
                 or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=peer_info.name))]
             )
         ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
         if peer is not None and probe:
-            self._admit(_link_addresses(settings, peer.node_id))
-            request = api.ReportPorts(expect=_link_addresses(settings, cluster.node_id))
-            with suppress(PeerUnavailable, UnreadableReply):  # it checks for itself when the settings reach it
+            self._admit_peer_addresses(_list_link_addresses(settings, peer.node_id))
+            request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
+            with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
                 ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
         findings = rules.check(settings, ports) + rules.missing(settings)
         if probe and not any(finding.blocking for finding in findings):
@@ -211,7 +214,7 @@ class SettingsSync:
             raise ChecksFailed(findings)
         return ports
 
-    def _admit(self, addresses: list[str]) -> None:
+    def _admit_peer_addresses(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
         for listener in self._cluster.address_listeners:
             listener.expect_addresses(addresses)
@@ -237,9 +240,9 @@ class SettingsSync:
                 str(address.ip)
                 for node_ports in ports.values()
                 for port in node_ports
-                for address in own_addresses(port)
+                for address in parse_own_addresses(port)
             }
-            # An own address that these very settings bring is not there yet, and cannot be tried.
+            # An own address that the new settings add does not exist yet, so its link cannot be probed.
             changed = {
                 kind: route
                 for kind, route in routes.items()
@@ -254,7 +257,7 @@ class SettingsSync:
         macs |= {topology.virtual_mac_of(present, port) for port in topology.watched_port_names(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
-            """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
+            """Probe an address, ignoring the gateways' own MACs: they still answer for an address that moves."""
             return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
 
         def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
@@ -266,14 +269,14 @@ class SettingsSync:
         yield from address_conflicts.check_own_addresses(
             settings, present, peer_revision.settings if peer_revision else present, ports, probe
         )
-        yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
+        yield from address_conflicts.check_shared_addresses(_list_new_shared_addresses(settings, present), probe_many)
 
     def _commit(self, revision: Revision) -> bool:
-        """Run the two-phase commit, and return whether no gateway lacks the revision."""
+        """Run the two-phase commit, and return whether every gateway has the revision."""
         cluster = self._cluster
         digest = revision.digest
         with cluster.state_lock:
-            revision_state = self._drop_expired(cluster.require_revision_state())
+            revision_state = self._drop_expired_revision(cluster.require_revision_state())
             self._store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
             reached = cluster.has_peer(revision_state) and self._prepare_on_peer(revision)
@@ -294,7 +297,7 @@ class SettingsSync:
         return (reached and self._apply_on_peer(digest)) or not cluster.has_peer(revision_state)
 
     def _prepare_on_peer(self, revision: Revision) -> bool:
-        """Prepare on the peer; False if it is absent."""
+        """Ask the peer to prepare a revision. Return False if the peer is unreachable."""
         try:
             self._rpc.send(PrepareRevision(revision=revision.to_dict()))
         except PeerUnavailable as error:
@@ -331,7 +334,7 @@ class SettingsSync:
         except ClusterError as error:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
-    def _drop_expired(self, revision_state: RevisionState) -> RevisionState:
+    def _drop_expired_revision(self, revision_state: RevisionState) -> RevisionState:
         """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
         return revisions.drop_prepared(revision_state) if stale else revision_state
@@ -348,10 +351,10 @@ class SettingsSync:
                 "malformed", Sentence("A new settings revision must come from the gateway that made it.")
             )
         with cluster.state_lock:
-            prepared = revisions.prepare(self._drop_expired(cluster.require_revision_state()), revision)
+            prepared = revisions.prepare(self._drop_expired_revision(cluster.require_revision_state()), revision)
             self._check_locally(revision.settings)
             self._store.save_revision_state(prepared)
-            self._admit([])
+            self._admit_peer_addresses([])
             self._prepared_at = boot_time_s()
         self._heartbeat.expect_settings()
         return {"prepared": True}
@@ -379,10 +382,10 @@ class SettingsSync:
 
     @handles(SyncRevisions)
     def sync_revisions(self, request: SyncRevisions) -> SyncState:
-        self._merge(request.offer, request.role, request.origin)
+        self._merge_peer_offer(request.offer, request.role, request.origin)
         if self.unfit is None:  # the exchange goes both ways, so this gateway need not begin another
             self._synced_at = boot_time_s()
-        return self._sync_state()
+        return self._build_sync_state()
 
     # -- delivering -------------------------------------------------------------------------------------------
 
@@ -398,7 +401,7 @@ class SettingsSync:
         self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
 
     def deliver(self) -> str:
-        """Bring the peer's settings and ours together; a periodic job. Return a description of the result."""
+        """Synchronise the settings with the peer; a periodic job. Return a description of the result."""
         try:
             result = self._deliver()
         except ClusterError as error:
@@ -441,7 +444,7 @@ class SettingsSync:
                 name=name,
                 old=old,
             ), UNDELIVERED_ALARM_DELAY_S
-        if is_heard and revision_state.pending:  # both were edited, or the peer has them and has yet to confirm it
+        if is_heard and revision_state.pending:  # a conflict, or the peer has not confirmed the revision yet
             return Sentence(
                 "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=own_number
             ), 3 * SYNC_INTERVAL_S
@@ -461,8 +464,8 @@ class SettingsSync:
         if not (revision_state.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"
         try:
-            reply = self._rpc.send(SyncRevisions(**self._sync_state()))
-            verdict = self._merge(reply["offer"], reply["role"], reply.get("origin"))
+            reply = self._rpc.send(SyncRevisions(**self._build_sync_state()))
+            verdict = self._merge_peer_offer(reply["offer"], reply["role"], reply.get("origin"))
         except Replaced:
             self._cluster.withdraw()
             return "this gateway was replaced"
@@ -475,7 +478,7 @@ class SettingsSync:
         self.unfit = None
         return verdict.value
 
-    def _sync_state(self) -> SyncState:
+    def _build_sync_state(self) -> SyncState:
         revision_state = self._cluster.require_revision_state()
         origin = self._store.revisions.origin(revision_state.applied.digest)
         return {
@@ -484,11 +487,11 @@ class SettingsSync:
             "origin": {"user": origin.user, "automatic": origin.automatic},
         }
 
-    def _merge(self, offer: OfferJson, peer_role: str, peer_origin: OriginJson | None) -> OfferVerdict:
+    def _merge_peer_offer(self, offer: OfferJson, peer_role: str, peer_origin: OriginJson | None) -> OfferVerdict:
         cluster = self._cluster
         origin = Origin(**(peer_origin or {}))
         peer_offer = Offer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
-        if cluster.node_id not in _node_ids(peer_offer.applied.settings):
+        if cluster.node_id not in _collect_node_ids(peer_offer.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
         leading = None
@@ -502,7 +505,7 @@ class SettingsSync:
                 cluster.apply_settings(merged)
             elif merged != revision_state:
                 self._store.save_revision_state(merged)
-        with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
+        with suppress(ClusterError):  # a full disk must not fail the sync; the next sync resends the origin
             self._store.revisions.note_origin(peer_offer.applied.digest, origin)
         if merged.applied != revision_state.applied:
             with user.acting(origin.user):
@@ -561,18 +564,22 @@ class SettingsSync:
         )
 
 
-def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
-    """Return networks and aliases whose address is not shared yet on their port, each with its place."""
+def _list_new_shared_addresses(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
+    """Return the networks and aliases whose address is new on their port, each with its field path."""
     known = {(entry.address.ip, entry.port) for entry in topology.planned_addresses(present)}
-    return [(where, entry) for where, entry in entries(settings) if (entry.address.ip, entry.port) not in known]
+    return [
+        (where, entry)
+        for where, entry in list_networks_and_aliases(settings)
+        if (entry.address.ip, entry.port) not in known
+    ]
 
 
-def _link_addresses(settings: Settings, node_id: str) -> list[str]:
+def _list_link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's own addresses on the links."""
     return [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
 
 
-def _node_ids(settings: Settings) -> set[str]:
+def _collect_node_ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
 
 

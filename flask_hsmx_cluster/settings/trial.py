@@ -46,9 +46,9 @@ log = logging.getLogger(__name__)
 JOB = "unconfirmed settings"
 #: Period of the job during a trial, s.
 INTERVAL_S = 1.0
-#: Added to the time until the settings are in force on both gateways, s: applying them must not use it up.
+#: Extra time for applying the settings on both gateways, s, so that this does not use up the time to confirm.
 APPLY_GRACE_S = 30
-#: The passive gateway reverts this much later, s, so that the two do not both do it.
+#: The passive gateway delays its rollback by this time, s, so that only one gateway rolls back.
 PASSIVE_DELAY_S = 2.0
 #: A starting agent tries this long to ask its peer before it reverts alone, s.
 STARTUP_GRACE_S = 10.0
@@ -58,11 +58,11 @@ MAX_REPORT_AGE_S = 600.0
 
 @dataclass(frozen=True)
 class Trial:
-    """A revision on trial, as both gateways know it.
+    """A revision on trial: both gateways roll it back unless it is confirmed in time.
 
-    :param way_back: the revision to put in force when the time is up; its parent is the one on trial.
-    :param within_s: the time that was granted.
-    :param user: who saved.
+    :param way_back: the rollback revision, applied at the deadline; its parent is the one on trial.
+    :param within_s: the time to confirm, s.
+    :param user: the user who saved the settings.
     """
 
     way_back: Annotated[Revision, Revision.from_dict]
@@ -91,7 +91,7 @@ class Trial:
 
 @dataclass(frozen=True)
 class _TrialState:
-    """A trial on this gateway.
+    """This gateway's local state of a trial.
 
     :param on_both: the peer has stored it, too.
     :param closed: its outcome is recorded.
@@ -111,7 +111,7 @@ class _TrialState:
 class Trials(Manager):
     """Saves settings on trial, and confirms or reverts them together with the peer.
 
-    :param wake: runs a job now.
+    :param wake: runs a periodic job immediately.
     """
 
     URGENT_JOBS = (JOB,)
@@ -131,12 +131,12 @@ class Trials(Manager):
         self._rpc = rpc
         self._sync = sync
         self._wake = wake
-        self._lock = threading.RLock()  # never held while the peer is asked
+        self._lock = threading.RLock()  # never held during a request to the peer
         self._started_at = boot_time_s()
         self._peer_trial: Trial | None = None  # the trial as the peer knows it
         self._failure: ClusterError | None = None  # why the rollback failed
         self._cached_moves: tuple[str, dict[str, str]] = "", {}
-        self._states: dict[str, _TrialState] = {}  # by digest; replaced, never changed, once threads run
+        self._states: dict[str, _TrialState] = {}  # by digest; replaced as a whole, never mutated, once threads run
         for text in self._store.revisions.trials():
             try:
                 data = json.loads(text)
@@ -154,7 +154,7 @@ class Trials(Manager):
         return {JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_S, self._run_job)}
 
     def alarms(self) -> Iterator[Alarm]:
-        if (failure := self._failure) and self._open_trial():
+        if (failure := self._failure) and self._get_unconfirmed_trial():
             text = Sentence("The unconfirmed settings cannot be undone: %(why)s", why=failure.message)
             yield Alarm("settings_not_reverted", "critical", text, failure.remedy)
 
@@ -166,7 +166,7 @@ class Trials(Manager):
         for state in self._states.values():
             trial = state.trial
             numbers: TrialRevision = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
-            if revision_state and state is self._open_trial():
+            if revision_state and state is self._get_unconfirmed_trial():
                 left_s = round(min(max(state.left_s(), 0.0), trial.within_s), 1)
                 on_both = state.on_both or not self._cluster.has_peer(revision_state)
                 status["unconfirmed"] = {
@@ -174,7 +174,7 @@ class Trials(Manager):
                     "left_s": left_s,
                     "within_s": trial.within_s,
                     "on_both": on_both,
-                    "moves_back": self._rollback_moves(revision_state, trial),
+                    "moves_back": self._get_rollback_moves(revision_state, trial),
                 }
             elif (
                 revision_state
@@ -184,8 +184,11 @@ class Trials(Manager):
                 status["reverted"] = numbers
         return status
 
-    def _rollback_moves(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
-        """Return the addresses that go if the trial is reverted. Every poll asks, and there may be many aliases."""
+    def _get_rollback_moves(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
+        """Return the addresses that a rollback would remove.
+
+        The result is cached, because every status poll needs it.
+        """
         if self._cached_moves[0] != trial.digest:
             moves = differences.moves(to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings))
             self._cached_moves = trial.digest, moves
@@ -194,20 +197,20 @@ class Trials(Manager):
     # -- operators --------------------------------------------------------------------------------------------
 
     def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> api.SaveResult:
-        """Save settings on trial, or for good if ``within_s`` is None."""
+        """Save settings on trial, or permanently if ``within_s`` is None."""
         if within_s is None:
             result = self._sync.propose(settings, base_revision)
-            if self._open_trial():  # the same settings as those on trial
+            if self._get_unconfirmed_trial():  # unchanged settings are still on trial
                 self.confirm_settings(api.ConfirmSettings())
             return result
-        result = self._sync.propose(settings, base_revision, partial(self._begin, within_s))
-        if result["revision"] != base_revision and (state := self._open_trial()):
-            self._sync_with_peer(self._update(state.trial, within_s))
+        result = self._sync.propose(settings, base_revision, partial(self._start_trial, within_s))
+        if result["revision"] != base_revision and (state := self._get_unconfirmed_trial()):
+            self._sync_with_peer(self._merge_trial(state.trial, within_s))
         return {**result, "unconfirmed": self.get_trial()["unconfirmed"]}
 
     @handles(api.ConfirmSettings)
     def confirm_settings(self, request: api.ConfirmSettings) -> api.SaveResult:
-        """Keep the settings on trial. Nothing changes if they are confirmed already, or were saved for good."""
+        """Confirm the settings on trial. Nothing changes if they are already confirmed or permanent."""
         number = request.revision
         with self._lock:
             revision_state = self._cluster.require_revision_state()
@@ -215,29 +218,32 @@ class Trials(Manager):
             if (
                 state is None
                 and number in (None, revision_state.applied.number)
-                and not self._is_undone(revision_state)
+                and not self._is_trial_reverted(revision_state)
             ):
-                return {"revision": revision_state.applied.number, "delivered": self._peer_agrees(revision_state)}
+                return {
+                    "revision": revision_state.applied.number,
+                    "delivered": self._peer_has_current_revision(revision_state),
+                }
             if (
                 state is None
                 or number not in (None, state.trial.number)
-                or (state is self._open_trial() and state.left_s() <= 0)
+                or (state is self._get_unconfirmed_trial() and state.left_s() <= 0)
             ):
-                raise self._not_waiting_error(number)
-            state = self._update(replace(state.trial, confirmed=True, confirmed_by=user.current()))
+                raise self._build_no_trial_error(number)
+            state = self._merge_trial(replace(state.trial, confirmed=True, confirmed_by=user.current()))
         return {
             "revision": state.trial.number,
             "delivered": self._sync_with_peer(state) is not None or not state.on_both,
         }
 
-    def _is_undone(self, revision_state: RevisionState) -> bool:
+    def _is_trial_reverted(self, revision_state: RevisionState) -> bool:
         """Return whether the revision in force has undone a trial. A confirmation is then refused as too late."""
         applied = revision_state.applied
         former = self._states.get(applied.parent)
         reverted_manually = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
         return bool(reverted_manually) or self._store.revisions.origin(applied.digest).automatic
 
-    def _peer_agrees(self, revision_state: RevisionState) -> bool:
+    def _peer_has_current_revision(self, revision_state: RevisionState) -> bool:
         """Return whether the peer has the revision in force, and thus no later one on trial."""
         if not self._cluster.has_peer(revision_state):
             return True
@@ -248,14 +254,14 @@ class Trials(Manager):
 
     @handles(api.RevertSettings)
     def revert_settings(self, request: api.RevertSettings) -> api.SaveResult:
-        """Put the former settings back now, as an ordinary revision."""
+        """Restore the former settings now, as an ordinary revision."""
         number = request.revision
-        state = self._open_trial()
+        state = self._get_unconfirmed_trial()
         if state is None or number not in (None, state.trial.number):
-            raise self._not_waiting_error(number)
+            raise self._build_no_trial_error(number)
         return self._sync.propose(state.trial.way_back.settings, state.trial.number)
 
-    def _not_waiting_error(self, number: int | None) -> RequestRefused:
+    def _build_no_trial_error(self, number: int | None) -> RequestRefused:
         status = self.get_trial()
         late = status["reverted"] or status["unconfirmed"]
         if late and number in (None, late["revision"]):
@@ -272,7 +278,7 @@ class Trials(Manager):
 
     # -- state ------------------------------------------------------------------------------------------------
 
-    def _open_trial(self) -> _TrialState | None:
+    def _get_unconfirmed_trial(self) -> _TrialState | None:
         """Return the trial of the settings in force, unless they are confirmed."""
         revision_state = self._cluster.revision_state() if self._states else None
         state = self._states.get(revision_state.applied.digest) if revision_state else None
@@ -284,15 +290,15 @@ class Trials(Manager):
             for state in self._states.values()
         )
 
-    def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
+    def _start_trial(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
         way_back = revisions.draft(
             RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
-        self._sync_with_peer(self._update(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
+        self._sync_with_peer(self._merge_trial(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
 
-    def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _TrialState:
-        """Merge an update of a trial. Its time only ever gets shorter, and a confirmation is final."""
+    def _merge_trial(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _TrialState:
+        """Merge an update of a trial. The deadline can only move earlier, and a confirmation is final."""
         with self._lock:
             before = self._states.get(trial.digest)
             state = before or _TrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
@@ -312,7 +318,10 @@ class Trials(Manager):
         return state
 
     def _save_state(self, state: _TrialState) -> None:
-        """Store a trial. A new one may yet be refused, so that of the settings in force is kept. Others go."""
+        """Store a trial, and drop all others.
+
+        The applied revision's trial stays, because the new revision may still be refused.
+        """
         with self._lock:
             applied = self._cluster.require_revision_state().applied.digest
             known = state.trial.digest in self._states
@@ -337,7 +346,7 @@ class Trials(Manager):
         self._peer_trial = trial = state.trial
         if outcome.get("confirmed") and not trial.confirmed:
             self._peer_trial = trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
-        self._update(trial, on_both=True)
+        self._merge_trial(trial, on_both=True)
         return outcome
 
     @handles(SyncTrial)
@@ -352,52 +361,52 @@ class Trials(Manager):
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
-        self._peer_trial = trial = self._update(trial, left_s, on_both=True).trial
+        self._peer_trial = trial = self._merge_trial(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
 
     def _run_job(self) -> str:
         try:
-            result = self._advance()
+            result = self._advance_trials()
         except ClusterError as error:
             self._failure = error
             raise
         self._failure = None
         return result
 
-    def _advance(self) -> str:
+    def _advance_trials(self) -> str:
         if self._cluster.revision_state() is None or self._cluster.replaced:
             self._states = self._states if self._cluster.foreign else {}
             return "not in a cluster"
         for state in self._states.values():
             if state.left_s() > 0 and state.trial != self._peer_trial:
                 self._sync_with_peer(state)
-        if (due := self._open_trial()) and due.left_s() <= (
+        if (due := self._get_unconfirmed_trial()) and due.left_s() <= (
             0 if self._cluster.role() == "active" else -PASSIVE_DELAY_S
         ):
-            self._expire(due)
+            self._expire_trial(due)
         for state in self._states.values():
-            self._close(state)
-        return "settings wait for their confirmation" if self._open_trial() else "nothing waits"
+            self._close_trial(state)
+        return "settings wait for their confirmation" if self._get_unconfirmed_trial() else "nothing waits"
 
-    def _expire(self, state: _TrialState) -> None:
+    def _expire_trial(self, state: _TrialState) -> None:
         outcome = self._sync_with_peer(state)
-        if outcome is None and state.on_both and self._peer_decides(state.trial):
+        if outcome is None and state.on_both and self._should_wait_for_peer(state.trial):
             return
         if outcome and outcome.get("ended") and not outcome.get("reverted"):
-            self._save_state(replace(state, closed=True))  # the peer has a later revision, which is on its way
-        elif self._open_trial():
+            self._save_state(replace(state, closed=True))  # the peer will deliver a later revision
+        elif self._get_unconfirmed_trial():
             self._sync.roll_back(state.trial.way_back, alone=outcome is None and state.on_both)
 
-    def _peer_decides(self, trial: Trial) -> bool:
-        """Return whether to wait for a peer that cannot be asked, and may have the confirmation."""
+    def _should_wait_for_peer(self, trial: Trial) -> bool:
+        """Return whether to delay the rollback, because the unreachable peer may have received the confirmation."""
         peer = self._heartbeat.snapshot()["peer"]
         if peer and peer["role"] == "active" and self._cluster.role() != "active":
-            return bool(peer["revision"] == trial.number)  # its heartbeats show it when it reverts
+            return bool(peer["revision"] == trial.number)  # wait until the peer's heartbeats show its rollback
         return boot_time_s() - self._started_at < STARTUP_GRACE_S
 
-    def _close(self, state: _TrialState) -> None:
+    def _close_trial(self, state: _TrialState) -> None:
         """Record the outcome of a trial whose revision is no longer in force, or has never been."""
         revision_state = self._cluster.require_revision_state()
         trial = state.trial

@@ -11,8 +11,8 @@ from .api import RunPreflight
 from .client import Send
 
 
-def virtual_mac_warnings(present: SettingsJson, wanted: SettingsJson, send: Send) -> list[FindingJson]:
-    """Return what both agents find, if the change affects the shared addresses of a virtual MAC."""
+def fetch_virtual_mac_warnings(present: SettingsJson, wanted: SettingsJson, send: Send) -> list[FindingJson]:
+    """Return both agents' warnings about a change that affects the shared addresses of a virtual MAC."""
     before, after = (
         (settings.virtual_ips, settings.networks, settings.aliases) for settings in map(from_dict, (present, wanted))
     )

@@ -25,9 +25,9 @@ from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, differences, interface_section, review, rules
-from .client import FormedSettings, if_formed, peer_id_of, require_formed
+from .client import FormedSettings, get_if_formed, get_peer_id, require_formed
 from .credentials import without_tokens
-from .forms import RevisionForm, SettingsForm, form_data, match_ports
+from .forms import RevisionForm, SettingsForm, build_form_data, match_ports
 
 
 class ConflictForm(forms.BaseForm):
@@ -52,8 +52,14 @@ def register(blueprint: Blueprint) -> None:
         ("/revisions/revert", revert_settings, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    blueprint.context_processor(lambda: {"settings_trial": review.banner, "settings_tab": is_settings_tab()})
-    add_menu_entry(MenuEntry(SETTINGS_MENU, 10, Sentence("General"), "index", {"tab": "settings"}, is_open=_is_general))
+    blueprint.context_processor(
+        lambda: {"settings_trial": review.build_trial_banner, "settings_tab": is_settings_tab()}
+    )
+    add_menu_entry(
+        MenuEntry(
+            SETTINGS_MENU, 10, Sentence("General"), "index", {"tab": "settings"}, is_open=_is_settings_or_conflict_page
+        )
+    )
     add_menu_entry(MenuEntry(SETTINGS_MENU, 60, Sentence("Revisions"), "revisions"))
     add_mask(api.GetSettings, without_tokens)
 
@@ -64,7 +70,7 @@ def is_settings_tab() -> bool:
     return request.args.get("tab") == "settings" or "read_back" in request.args or is_saving
 
 
-def _is_general() -> bool:
+def _is_settings_or_conflict_page() -> bool:
     return is_settings_tab() or request.endpoint == f"{request.blueprint}.conflict_page"
 
 
@@ -76,24 +82,24 @@ def index() -> PageResponse:
         return page("unformed", status=status)
     current = require_formed(send(api.GetSettings()))
     ports = web_page.ports()
-    data = form_data(current["settings"], current["node_id"], current["revision"])
-    form = SettingsForm(formdata=None, data={**data, **interface_section.form_data(current, ports)})
-    return _settings_page(form, status, current, compare="read_back" in request.args)
+    data = build_form_data(current["settings"], current["node_id"], current["revision"])
+    form = SettingsForm(formdata=None, data={**data, **interface_section.build_form_data(current, ports)})
+    return _render_settings_page(form, status, current, compare="read_back" in request.args)
 
 
 @needs("administer")
 def save() -> PageResponse:
     """Save the settings, or do what another button of the form says."""
-    current = if_formed(send(api.GetSettings()))
+    current = get_if_formed(send(api.GetSettings()))
     if current is None:
         return redirect(url_for(".index"))
     ports = web_page.ports()
     form = SettingsForm()
     action = request.form.get("action")
     swapped = form.swap_columns_for(current["node_id"])
-    form.offer(ports, own_id=current["node_id"], peer_id=peer_id_of(current))
+    form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
     if action == "preview":
-        return _preview(form, current, ports) if not swapped else ("", 204)
+        return _render_preview(form, current, ports) if not swapped else ("", 204)
     status = send(GetStatus())
     if swapped:
         form.attach(
@@ -108,57 +114,59 @@ def save() -> PageResponse:
                 )
             ]
         )
-        return _settings_page(form, status, current, code=409)
+        return _render_settings_page(form, status, current, code=409)
     if action == "edit":
-        return _settings_page(form, status, current)
+        return _render_settings_page(form, status, current)
     if action == "fetch":
-        return _settings_page(form, status, current, unmatched=_fetch_into(form, ports))
+        return _render_settings_page(form, status, current, unmatched=_fill_peer_column(form, ports))
     if action == "fetch_interfaces":
-        return _settings_page(form, status, current, interface_notes=interface_section.fetch_into(form, current))
+        return _render_settings_page(
+            form, status, current, interface_notes=interface_section.fill_peer_addresses(form, current)
+        )
     if action == "read_back":
-        return _settings_page(form, status, current, compare=True)
+        return _render_settings_page(form, status, current, compare=True)
     if not form.validate_on_submit():
-        return _settings_page(form, status, current, code=422)
+        return _render_settings_page(form, status, current, code=422)
     if not form.enabled.data:
         return redirect(url_for(".leave_page"))
     if form.base_revision.data != str(current["revision"]):
-        return _settings_page(form, status, current, code=409, overtaken=_rebase_form(form, current))
-    wanted = _entered_settings(form, current, ports)
+        return _render_settings_page(form, status, current, code=409, overtaken=_rebase_form(form, current))
+    wanted = _read_entered_settings(form, current, ports)
     try:
-        # The agent checks again, but it first waits for the peer, and its other refusals carry no warnings.
+        # Validate here first: the agent waits for the peer before it validates, and its other errors omit the warnings.
         if form.attach(rules.check(settings.from_dict(wanted), {current["node_id"]: ports})):
-            return _settings_page(form, status, current, code=422)
+            return _render_settings_page(form, status, current, code=422)
         if action == "check":
-            return _settings_page(form, status, current, checklist=preflight(form, wanted))
+            return _render_settings_page(form, status, current, checklist=preflight(form, wanted))
         result = review.propose(current, wanted, url_for(".index", tab="settings"), editable=True)
     except ChecksFailed as error:
         form.attach(error.findings)
-        return _settings_page(form, status, current, code=422)
+        return _render_settings_page(form, status, current, code=422)
     except AgentUnavailable:
         raise
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
-        return _settings_page(form, status, current, code=http_status(error))
-    review.show_saved(result, bool(form.peer_id))
+        return _render_settings_page(form, status, current, code=http_status(error))
+    review.flash_save_result(result, bool(form.peer_id))
     if wanted.get("interfaces") != current["settings"].get("interfaces"):  # show the addresses as the kernels have them
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
     return redirect(url_for(".index", tab="settings"), 303)
 
 
-def _preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> PageResponse:
+def _render_preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> PageResponse:
     """Return what saving would change, for the save bar; nothing while the form is incomplete or outdated."""
     if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(current["revision"])):
         return "", 204
     try:
-        changes = review.preview_changes(current, _entered_settings(form, current, ports))
+        changes = review.preview_changes(current, _read_entered_settings(form, current, ports))
     except ChecksFailed:
         return "", 204
     response = make_response(render_template("hsmx_cluster/parts/revision_changes.html", changes=changes))
-    response.headers["X-HSMX-Preview"] = "1"  # tells it from a login page
+    response.headers["X-HSMX-Preview"] = "1"  # distinguishes the preview from a login page
     return response
 
 
-def _settings_page(
+def _render_settings_page(
     form: SettingsForm,
     status: Status,
     current: FormedSettings,
@@ -168,8 +176,8 @@ def _settings_page(
 ) -> tuple[str, int]:
     ports = web_page.ports()
     if not form.own_id:
-        form.offer(ports, own_id=current["node_id"], peer_id=peer_id_of(current))
-    extra |= interface_section.template_context(current, ports, compare=compare)
+        form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
+    extra |= interface_section.build_template_context(current, ports, compare=compare)
     return page("settings", form=form, status=status, held=current, ports=ports, proposal=None, **extra), code
 
 
@@ -179,11 +187,11 @@ def _rebase_form(form: SettingsForm, current: FormedSettings) -> list[difference
     The form is then based on the present revision: saving again overwrites it knowingly.
     """
     form.base_revision.data = str(current["revision"])
-    entered = _entered_settings(form, current, web_page.ports())
-    return differences.compare(entered, current["settings"])
+    entered = _read_entered_settings(form, current, web_page.ports())
+    return differences.compare_settings(entered, current["settings"])
 
 
-def _entered_settings(form: SettingsForm, current: FormedSettings, ports: Ports) -> SettingsJson:
+def _read_entered_settings(form: SettingsForm, current: FormedSettings, ports: Ports) -> SettingsJson:
     """Return the form's settings, merged with those that other pages edit."""
     entered = current["settings"] | form.to_settings(current["settings"]["cluster_id"], current["settings"]["nodes"])
     entered["interfaces"] = interface_section.read_entries(form, current, ports)
@@ -192,17 +200,17 @@ def _entered_settings(form: SettingsForm, current: FormedSettings, ports: Ports)
     return entered
 
 
-def _fetch_into(form: SettingsForm, ports: Ports) -> list[Finding]:
+def _fill_peer_column(form: SettingsForm, ports: Ports) -> list[Finding]:
     """Fill the peer's column; return findings for the ports that could not be matched."""
     try:
         peer_ports = send(api.ListPeerPorts())["ports"]
     except ClusterError as error:
         return [Finding(error.code, error.message, error.remedy, blocking=False)]
     form.offer(ports, peer_ports, own_id=form.own_id, peer_id=form.peer_id)
-    return [_unmatched_port_finding(name) for name in form.fill_other(ports, peer_ports)]
+    return [_build_unmatched_port_finding(name) for name in form.fill_peer_column(ports, peer_ports)]
 
 
-def _unmatched_port_finding(name: str) -> Finding:
+def _build_unmatched_port_finding(name: str) -> Finding:
     return Finding(
         "port_unmatched",
         _("%(port)s: the other gateway has no interface of this name with a single matching address.", port=name),
@@ -225,7 +233,9 @@ def peer_ports() -> PageResponse:
         node_name=peer["node_name"],
         ports=peer["ports"],
         matched={name: address for name, address in proposals.items() if address},
-        unmatched={name: _unmatched_port_finding(name).text for name, address in proposals.items() if not address},
+        unmatched={
+            name: _build_unmatched_port_finding(name).text for name, address in proposals.items() if not address
+        },
         only_there=[port["name"] for port in peer["ports"] if port["name"] not in names],
     )
 
@@ -236,14 +246,14 @@ def conflict_page() -> PageResponse:
     current = send(api.GetSettings())
     if current["conflict"] is None:
         return redirect(url_for(".index"))
-    mine, theirs = differences.sides(current)
-    lines = differences.compare(mine["settings"], theirs["settings"])
+    mine, theirs = differences.get_conflict_revisions(current)
+    lines = differences.compare_settings(mine["settings"], theirs["settings"])
     return page("conflict", mine=mine, theirs=theirs, lines=lines, form=ConflictForm(formdata=None))
 
 
 @needs("administer")
 def resolve_conflict() -> PageResponse:
-    """Keep one of two revisions."""
+    """Resolve a conflict by keeping one of the two revisions."""
     form = ConflictForm()
     require_valid_form(form)
     result = send(api.ResolveConflict(keep=form.keep.data))
@@ -271,7 +281,11 @@ def restore_page(number: int) -> PageResponse:
         "revision_review",
         heading=_("Go back to revision %(n)s", n=number),
         editable=False,
-        changes={**dry_run, "moves": review.link_moves(dry_run["moves"]), "within_s": _time_to_confirm(dry_run)},
+        changes={
+            **dry_run,
+            "moves": review.build_address_changes(dry_run["moves"]),
+            "within_s": _get_confirm_timeout(dry_run),
+        },
         fields=[(field.name, field._value()) for field in form],
         cancel_url=url_for(".revisions"),
     )
@@ -281,14 +295,14 @@ def restore_page(number: int) -> PageResponse:
 def restore_revision(number: int) -> PageResponse:
     """Save a former revision as a new one; on trial, if that can lock somebody out."""
     require_valid_form(RevisionForm())
-    restore = partial(api.RestoreRevision, revision=number, base_revision=_posted_revision("base_revision"))
-    within_s = _time_to_confirm(send(restore(dry_run=True)))
+    restore = partial(api.RestoreRevision, revision=number, base_revision=_read_posted_revision("base_revision"))
+    within_s = _get_confirm_timeout(send(restore(dry_run=True)))
     result = send(restore(confirm_within_s=within_s) if within_s else restore())
-    review.show_saved(result, send(GetStatus())["peer"] is not None)
+    review.flash_save_result(result, send(GetStatus())["peer"] is not None)
     return redirect(url_for(".revisions"), 303)
 
 
-def _time_to_confirm(dry_run: api.SaveResult) -> int | None:
+def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
     return (
         review.CONFIRM_TIMEOUT_S if dry_run.get("can_lock_out", True) else None
     )  # an agent of version 0.2.0 does not say
@@ -302,9 +316,9 @@ def revision_trial() -> PageResponse:
 
 @needs("administer")
 def confirm_settings() -> PageResponse:
-    """Keep the settings on trial."""
+    """Confirm the settings on trial."""
     require_valid_form(forms.ActionForm())
-    result = send(api.ConfirmSettings(revision=_posted_revision("revision")))
+    result = send(api.ConfirmSettings(revision=_read_posted_revision("revision")))
     if result["delivered"]:
         show_message(_("Revision %(n)s is confirmed and stays in force.", n=result["revision"]))
     else:
@@ -323,12 +337,12 @@ def confirm_settings() -> PageResponse:
 def revert_settings() -> PageResponse:
     """Undo the settings on trial now."""
     require_valid_form(forms.ActionForm())
-    result = send(api.RevertSettings(revision=_posted_revision("revision")))
+    result = send(api.RevertSettings(revision=_read_posted_revision("revision")))
     show_message(_("The former settings are back, as revision %(n)s.", n=result["revision"]))
     return _redirect_back()
 
 
-def _posted_revision(name: str) -> int:
+def _read_posted_revision(name: str) -> int:
     number = request.form.get(name, 0, type=int)
     if not 0 < number < 2**31:
         raise RequestRefused(_("The request names no revision."), _("Reload the page, and press the button again."))

@@ -22,7 +22,7 @@ _REMEDIES = {
     Step.PING: Sentence("Check the firewall and the MTU."),
     Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
 }
-#: Faults that a site may cause on purpose.
+#: Steps that a site's firewall or network may block on purpose.
 _MAY_BE_INTENDED = frozenset(
     {Step.ROUTE, Step.FORWARD, Step.NAT, Step.LOCAL_NAT, Step.UPLINK_ARP, Step.REPLY, Step.TCP, Step.PING}
 )
@@ -70,13 +70,13 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
 
 
 def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
-    """Name a step that fails on the passive gateway, where the role may be the reason."""
+    """Describe a step that fails on the passive gateway, possibly only because that gateway is passive."""
     excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
     return joined([describe_failure(step, path, trace), excuse])
 
 
 def describe_success(path: GuestPath, trace: Trace) -> str:
-    """Say how far the test packets of a path without a fault have come."""
+    """Describe how far the test packets have come on a path that has no fault."""
     network = str(path.address.network)
     uplink = trace.uplink
     if trace.results.get(Step.REPLY):
@@ -104,12 +104,12 @@ def describe_success(path: GuestPath, trace: Trace) -> str:
             network=network,
             uplink=uplink,
         )
-    if path.dials and trace.results.get(Step.CARRIER):
+    if path.uses_pppoe and trace.results.get(Step.CARRIER):
         return Sentence("The uplink %(uplink)s has a carrier. Only the active gateway can test PPPoE.", uplink=uplink)
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 
-def alarm_of(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than_peer: bool) -> Alarm:
+def build_alarm(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than_peer: bool) -> Alarm:
     problem = describe_failure(step, path, trace)
     if active:
         text = Sentence("Guests on %(port)s are not served: %(problem)s", port=path.port, problem=problem)

@@ -55,7 +55,7 @@ class Neighbour(NamedTuple):
     """An entry of the ARP or neighbour cache.
 
     :param permanent_mac: the MAC that somebody has entered, which the kernel never checks; else b"".
-    :param unanswered: the kernel has asked for it in vain.
+    :param unanswered: the kernel's requests for this neighbour got no reply.
     """
 
     permanent_mac: bytes = b""
@@ -63,7 +63,10 @@ class Neighbour(NamedTuple):
 
 
 class Kernel:
-    """Serves one trace. Addresses are packed. A silent kernel raises :class:`NetworkError`."""
+    """The kernel's links, routes and neighbours for one trace.
+
+    Addresses are packed. Timeouts raise ``NetworkError``.
+    """
 
     def __init__(self, requests: RequestSocket) -> None:
         self._requests = requests
@@ -71,7 +74,7 @@ class Kernel:
         self.route_to = requests.route_to
         self.addresses = requests.addresses
 
-    def link(self, device: str | int) -> KernelLink | None:
+    def get_link(self, device: str | int) -> KernelLink | None:
         """Return a device by its name or index, as it was when first asked for; None if there is none."""
         if device in self._links:
             return self._links[device]
@@ -85,7 +88,7 @@ class Kernel:
             self._links[link.name] = self._links[link.device] = link
         return link
 
-    def neighbour(self, address: bytes, device: int) -> Neighbour:
+    def get_neighbour(self, address: bytes, device: int) -> Neighbour:
         request = NEIGHBOUR.pack(family_of(address), device, 0) + attribute(NDA_DST, address)
         for body in self._requests.query(RTM_GETNEIGH, request):
             state = NEIGHBOUR.unpack_from(body)[2]
@@ -94,8 +97,8 @@ class Kernel:
             return Neighbour(unanswered=bool(state & (_NUD_INCOMPLETE | _NUD_FAILED)))
         return Neighbour()
 
-    def absorb(self, address: bytes, link: KernelLink) -> None:
-        """Send packets for an address that nobody has to the port's own MAC, so that the switch discards them.
+    def add_blackhole_neighbour(self, address: bytes, link: KernelLink) -> None:
+        """Map an unused address to the port's own MAC, so that the switch discards packets sent to that address.
 
         The kernel does not check such an entry, and forgets it when it is no longer used.
         """
@@ -103,8 +106,8 @@ class Kernel:
         body += attribute(NDA_DST, address) + attribute(NDA_LLADDR, link.mac)
         self._requests.attempt([pack_request(RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)])
 
-    def has_route_before(self, address: bytes, prefixlen: int, metric: int) -> bool:
-        """Return whether the main table has a route to an address that would win against one with these values."""
+    def has_preferred_route(self, address: bytes, prefixlen: int, metric: int) -> bool:
+        """Return whether the main table has a route to an address that takes precedence over the given route."""
         request = _ROUTE.pack(family_of(address), 0, 0, 0, 0, 0, 0)
         for body in self._requests.query(RTM_GETROUTE, request, dump=True):
             _family, length, table, protocol, _scope, _kind, flags = _ROUTE.unpack_from(body)
@@ -119,8 +122,8 @@ class Kernel:
         return False
 
     @contextmanager
-    def host_route(self, address: bytes, device: int) -> Iterator[None]:
-        """Route one address to a device for a while. If the kernel refuses, the test packet shows it."""
+    def add_temporary_host_route(self, address: bytes, device: int) -> Iterator[None]:
+        """Add a temporary host route to a device. Errors are ignored, because the test packet then fails."""
         body = _ROUTE.pack(family_of(address), 8 * len(address), _MAIN_TABLE, ROUTE_PROTOCOL, _SCOPE_LINK, _UNICAST, 0)
         body += attribute(_RTA_DST, address) + attribute(_RTA_OIF, device.to_bytes(4, sys.byteorder))
         self._requests.attempt([pack_request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)])

@@ -25,8 +25,8 @@ from ..core.settings.model import Settings
 from ..core.store.store import NodeStore
 from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
-from .findings import alarm_of, describe_failure, describe_success, describe_unproven
-from .model import GuestPath, Step, Trace, paths_of
+from .findings import build_alarm, describe_failure, describe_success, describe_unproven
+from .model import GuestPath, Step, Trace, list_guest_paths
 from .peer_api import MAX_FAILING, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
 from .watch import PathReport, PathWatch
@@ -35,23 +35,23 @@ UPLINK_JOB = "uplink"
 #: Period of the job, and its period while a path is undecided, s.
 TRACE_INTERVAL_S = 10.0
 RETRACE_INTERVAL_S = 1.0
-#: While a proof fails and is read, the job runs this often, s.
+#: Interval of the job while a failed readiness proof is being polled, s.
 REPAIR_INTERVAL_S = 2.0
-#: The decision core believes a recovery once it has been reported for a while. It is repeated this long, s.
+#: How long a recovery is reported, s. The decision core accepts a recovery only after repeated reports.
 RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * RECOVERY_PERIOD_S
 #: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
 RUNS_PER_CYCLE = 3
-#: Paths traced in one run: those that are due, and those not yet traced in this role.
+#: Maximum number of paths traced in one run: paths that are due, and paths not yet traced in this role.
 MAX_DUE = 4
 MAX_UNTRACED = 32
-#: Services and hooks may need this long after a change of role, s.
+#: Time that services and hooks may need to finish after a role change, s.
 SETTLE_DELAY_S = 10.0
 #: New results are sent again after this time if the peer did not accept them, s.
 REPORT_RETRY_INTERVAL_S = 30.0
 
 
 class UplinkManager(Manager):
-    """Runs the tests, and compares their results with the peer's.
+    """Tests the guests' paths to the internet, and compares the results with the peer's.
 
     :param rules_follow_role: returns whether the firmware has services or hooks, which may change firewall rules.
     :param wake: runs a job now.
@@ -74,7 +74,7 @@ class UplinkManager(Manager):
         self._tracer = tracer
         self._wake = wake
         self.registry = AlarmRegistry(store.record)
-        self._lock = threading.Lock()  # held while paths are traced or changed, never while the peer is asked
+        self._lock = threading.Lock()  # held while paths are traced or changed, but not during peer requests
         self._settings: Settings | None = None
         self._revision = 0
         self._role = "standalone"
@@ -88,9 +88,9 @@ class UplinkManager(Manager):
         self._recovered_at = 0.0
 
     def periodic_jobs(self) -> Periodic:
-        return {UPLINK_JOB: (self._period_s, self.check)}
+        return {UPLINK_JOB: (self._get_interval_s, self.check)}
 
-    def _period_s(self) -> float:
+    def _get_interval_s(self) -> float:
         undecided = any(watch.is_undecided for watch in self._watches.values())
         is_recovering = boot_time_s() < self._recovered_at and not any(watch.fault for watch in self._watches.values())
         if undecided or is_recovering:
@@ -101,7 +101,7 @@ class UplinkManager(Manager):
 
     def check(self) -> str:
         """Trace the next paths, compare faults with the peer, and report the result to the decision core."""
-        self._checked_at = math.inf  # while it runs
+        self._checked_at = math.inf  # prevents an early retest while the check runs
         try:
             return self._check()
         finally:
@@ -109,12 +109,12 @@ class UplinkManager(Manager):
 
     def _check(self) -> str:
         with self._lock:
-            self._follow_cluster()
-            traced = self._next_watches()
+            self._refresh_settings_and_role()
+            traced = self._select_watches_to_trace()
             self._check_carriers()
             for watch in traced:
                 self._trace(watch)
-        self._consult_peer([watch for watch in traced if watch.fault is not None][:MAX_FAILING])
+        self._compare_with_peer([watch for watch in traced if watch.fault is not None][:MAX_FAILING])
         watches = self._watches.values()
         worse = any(watch.is_worse_than_peer for watch in watches)
         if worse:
@@ -129,27 +129,27 @@ class UplinkManager(Manager):
             yield Alarm("uplink", "warning", text, self._problem.remedy)
         for watch in self._watches.values():
             if fault := watch.fault:
-                yield alarm_of(fault, watch.path, watch.trace, self._role == "active", watch.is_worse_than_peer)
+                yield build_alarm(fault, watch.path, watch.trace, self._role == "active", watch.is_worse_than_peer)
 
     def proofs(self) -> Iterator[Proof]:
         role = self._cluster.role()
         revision_state = self._cluster.revision_state()
         is_current = role == self._role and (revision_state is None or revision_state.applied.number == self._revision)
-        if not is_current or self._awaits_repair():
+        if not is_current or self._should_retry_failed_proof():
             self._wake(UPLINK_JOB)
         if role != "passive":
             return
         if is_current:
-            yield from map(self._port_proof, self._ports)
-        yield self._uplink_proof(is_current)
+            yield from map(self._build_port_proof, self._ports)
+        yield self._build_uplink_proof(is_current)
 
-    def _awaits_repair(self) -> bool:
-        """Return whether a proof fails and is worth another try, because somebody is asking for it."""
+    def _should_retry_failed_proof(self) -> bool:
+        """Return whether to retest early: a readiness proof has failed, and a client is polling it."""
         lacks_carrier = not all(carrier for carrier, _at in self._carriers.values())
         fails = lacks_carrier or any(watch.failure for watch in self._watches.values())
         return fails and boot_time_s() - self._checked_at >= REPAIR_INTERVAL_S
 
-    def _port_proof(self, port: str) -> Proof:
+    def _build_port_proof(self, port: str) -> Proof:
         subject = Sentence("Interface %(device)s", device=port)
         carrier, observed_at = self._carriers.get(port, (False, None))
         if carrier:
@@ -158,8 +158,8 @@ class UplinkManager(Manager):
             text = Sentence("Interface %(name)s has no carrier.", name=port)
         return Proof(f"port_{port}", subject, carrier, text, observed_at)
 
-    def _uplink_proof(self, is_current: bool) -> Proof:
-        """Return one proof for all paths: the first failure, else the path that was seen least far."""
+    def _build_uplink_proof(self, is_current: bool) -> Proof:
+        """Return one readiness proof for all paths: the first failure, or else the least complete trace."""
         subject = Sentence("Way to the internet")
         watches = list(self._watches.values())
         times = [watch.traced_at for watch in watches if watch.traced_at is not None]
@@ -172,7 +172,7 @@ class UplinkManager(Manager):
             if step := watch.failure:
                 text = describe_failure(step, watch.path, watch.trace)
                 return Proof("uplink", subject, False, text, observed_at, max_age_s)
-        if self._problem is not None:  # nothing was seen; the alarm says why
+        if self._problem is not None:  # the test could not run; an alarm gives the reason
             return Proof("uplink", subject)
         for watch in watches:
             if step := watch.unproven:
@@ -188,7 +188,7 @@ class UplinkManager(Manager):
 
     # -- tracing ----------------------------------------------------------------------------------------------
 
-    def _follow_cluster(self) -> None:
+    def _refresh_settings_and_role(self) -> None:
         """Adopt the present settings and role. A path that is unchanged keeps its history."""
         role = self._cluster.role()
         revision_state = self._cluster.revision_state()
@@ -199,7 +199,7 @@ class UplinkManager(Manager):
             self._carriers = {}
             self._problem = None
         elif revision_state.applied.settings is not self._settings:
-            self._adopt(revision_state.applied.settings)
+            self._rebuild_watches(revision_state.applied.settings)
         if role != self._role:
             self._settled_at = boot_time_s() + SETTLE_DELAY_S
             for watch in self._watches.values():
@@ -207,10 +207,10 @@ class UplinkManager(Manager):
         self._role = role
         self._revision = revision_state.applied.number if revision_state else 0
 
-    def _adopt(self, settings: Settings) -> None:
+    def _rebuild_watches(self, settings: Settings) -> None:
         rules_follow_role = self._rules_follow_role()
         watches = {}
-        for path in paths_of(settings, self._cluster.node_id):
+        for path in list_guest_paths(settings, self._cluster.node_id):
             watch = self._watches.get(path.key)
             if watch is None or watch.path != path:
                 watch = PathWatch(path, rules_follow_role)
@@ -221,15 +221,15 @@ class UplinkManager(Manager):
         self._settings = settings
         self._next_report_at = 0.0
 
-    def _next_watches(self) -> list[PathWatch]:
+    def _select_watches_to_trace(self) -> list[PathWatch]:
         watches = sorted(self._watches.values(), key=lambda watch: watch.traced_at or 0.0)
         settled = boot_time_s() >= self._settled_at
         untraced = [watch for watch in watches if watch.traced_at is None or (settled and watch.is_provisional)]
         failing = [watch for watch in watches if watch not in untraced and watch.failure is not None]
         due = [watch for watch in watches if watch not in untraced and watch.failure is None]
-        return [*untraced[:MAX_UNTRACED], *failing[:MAX_FAILING], *due[: self._due_per_run()]]
+        return [*untraced[:MAX_UNTRACED], *failing[:MAX_FAILING], *due[: self._count_due_per_run()]]
 
-    def _due_per_run(self) -> int:
+    def _count_due_per_run(self) -> int:
         return min(math.ceil(len(self._watches) / RUNS_PER_CYCLE), MAX_DUE)
 
     def _check_carriers(self) -> None:
@@ -244,7 +244,8 @@ class UplinkManager(Manager):
         except CannotInject as error:
             trace = Trace()
             self._problem = error
-        if Step.CARRIER in trace.failed and trace.uplink in self._ports:  # that has its own alarm, proof and cause
+        # A shared port's lost carrier is reported separately.
+        if Step.CARRIER in trace.failed and trace.uplink in self._ports:
             trace = Trace()
         if self._cluster.role() != self._role:
             self._wake(UPLINK_JOB)
@@ -252,58 +253,60 @@ class UplinkManager(Manager):
         had_failed = watch.failure is not None
         now = boot_time_s()
         if not active and watch.would_fail(trace) and not watch.rules_follow_role:
-            watch.rules_follow_role = _names_only_macvlan(watch.path)
+            watch.rules_follow_role = _has_macvlan_only_rules(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)
         if had_failed and watch.failure is None and trace.results and not active:
             self._heartbeat.report_repair((watch.path.port, trace.uplink))
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
-    def _consult_peer(self, faulty: list[PathWatch]) -> None:
-        """Exchange what has worked, and have the peer trace the faulty paths."""
-        has_news = any(watch.has_news for watch in self._watches.values()) and boot_time_s() >= self._next_report_at
+    def _compare_with_peer(self, faulty: list[PathWatch]) -> None:
+        """Exchange trace results with the peer, and ask the peer to retrace the faulty paths."""
+        has_news = (
+            any(watch.has_unsent_results for watch in self._watches.values()) and boot_time_s() >= self._next_report_at
+        )
         if not faulty and not has_news:
             return
-        reply = self._ask_peer(tuple(watch.path.key for watch in faulty))
+        reply = self._request_peer_report(tuple(watch.path.key for watch in faulty))
         with self._lock:
             reports = self._merge_peer_report(reply) if reply else {}
             for watch in faulty:
-                watch.compare(reports.get(watch.path.key))
+                watch.compare_with_peer(reports.get(watch.path.key))
 
-    def _ask_peer(self, retrace: tuple[str, ...]) -> UplinkReport | None:
-        if self._heartbeat.peer_revision() != self._revision:  # it is silent, or has other settings
+    def _request_peer_report(self, retrace: tuple[str, ...]) -> UplinkReport | None:
+        if self._heartbeat.peer_revision() != self._revision:  # the peer is silent, or has another revision
             return None
         try:
-            return self._rpc.send(ExchangeUplinkReports(report=self._report(retrace)))
-        except ClusterError:  # also from an older version, which does not know the request
+            return self._rpc.send(ExchangeUplinkReports(report=self._build_report(retrace)))
+        except ClusterError:  # includes an older peer that does not know the request
             self._next_report_at = boot_time_s() + REPORT_RETRY_INTERVAL_S
             return None
 
     @handles(ExchangeUplinkReports)
     def exchange_uplink_reports(self, request: ExchangeUplinkReports) -> UplinkReport:
         with self._lock:
-            self._follow_cluster()
+            self._refresh_settings_and_role()
             self._merge_peer_report(request.report)
             for key in self._watches.keys() & request.report.retrace:
-                self._watches[key].note_peer_fault(boot_time_s())
+                self._watches[key].record_peer_fault(boot_time_s())
                 self._trace(self._watches[key])
-            return self._report()
+            return self._build_report()
 
-    def _report(self, retrace: tuple[str, ...] = ()) -> UplinkReport:
+    def _build_report(self, retrace: tuple[str, ...] = ()) -> UplinkReport:
         now = boot_time_s()
-        return UplinkReport(self._revision, tuple(watch.report(now) for watch in self._watches.values()), retrace)
+        return UplinkReport(self._revision, tuple(watch.build_report(now) for watch in self._watches.values()), retrace)
 
     def _merge_peer_report(self, report: UplinkReport) -> dict[str, PathReport]:
-        """Take the peer's report, and return its known paths by key."""
+        """Merge the peer's report, and return its entries for the known paths by key."""
         if report.revision != self._revision:
             return {}
         reports = {path.key: path for path in report.paths if path.key in self._watches}
         for key, path in reports.items():
-            self._watches[key].learn(path)
-            self._watches[key].has_news = False
+            self._watches[key].learn_from_peer(path)
+            self._watches[key].has_unsent_results = False
         return reports
 
 
-def _names_only_macvlan(path: GuestPath) -> bool:
+def _has_macvlan_only_rules(path: GuestPath) -> bool:
     """Return whether the firmware has rules that the passive gateway's test packets miss: they arrive on the port."""
     return path.virtual_mac and any(find_broken_references(read_references(), device_name(path.port), path.port))

@@ -15,26 +15,29 @@ _IPV6_GUEST = 0x4853_4D58_0000_FFFE
 
 
 class Step(StrEnum):
-    """What must work for a guest. The first step that fails names the fault. The peer receives the values."""
+    """A step of a guest's path that is tested.
+
+    The first failed step names the fault. The values are sent to the peer.
+    """
 
     CARRIER = "carrier"  #: the uplink has a carrier
-    ROUTER = "router"  #: its router answers ARP
+    ROUTER = "router"  #: the uplink's router answers ARP
     ROUTE = "route"  #: the kernel routes a guest's packet to the uplink
     LOCAL_ROUTE = "local_route"  #: the gateway's own packets to a guest leave through the guests' port
     ARP = "arp"  #: the gateway answers a guest's ARP request
     FORWARD = "forward"  #: a guest's packet leaves through the uplink
-    NAT = "nat"  #: its source is translated
-    LOCAL_NAT = "local_nat"  #: where a firewall stops it, a local packet from the shared address is translated
+    NAT = "nat"  #: the source of a guest's packet is translated
+    LOCAL_NAT = "local_nat"  #: a local packet from the shared address is translated (if forwarding is blocked)
     UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for the translated source
     REPLY = "reply"  #: the reply from outside leaves through the guests' port
-    TCP = "tcp"  #: a guest's request for a connection leaves too, where its ping does
+    TCP = "tcp"  #: a guest's TCP SYN leaves through the uplink, as its ping does
     PING = "ping"  #: the gateway answers a guest's ping, or on port 80
     PEER = "peer"  #: the active gateway answers ARP on a port that carries no heartbeats
 
 
 @dataclass(frozen=True)
 class GuestPath:
-    """The way from one shared network to the internet.
+    """The path of guests' traffic from one shared network to the internet.
 
     :param address: the network's first shared address.
     :param virtual_mac: that address is on the port's macvlan.
@@ -56,7 +59,7 @@ class GuestPath:
 
     @cached_property
     def key(self) -> str:
-        """Names the path on both gateways."""
+        """The identifier of the path, which is the same on both gateways."""
         return f"{self.port} {self.address.network}"
 
     @cached_property
@@ -66,19 +69,19 @@ class GuestPath:
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
 
     @property
-    def dials(self) -> bool:
+    def uses_pppoe(self) -> bool:
         """Whether the uplink is a PPPoE connection."""
         return bool(self.uplink and not self.router)
 
 
 @dataclass
 class Trace:
-    """What one round of test packets has shown.
+    """The results of one round of test packets on a path.
 
     :param results: whether each step worked. A step that could not be tested is missing.
     :param uplink: the port by which guests' packets leave, or should.
     :param faces_uplink: the default route leaves through the network's own port.
-    :param router_is_dead: its silence is certainly a fault. A live router may ignore a request without a source.
+    :param router_is_dead: a silent router is certainly faulty. A live router may ignore a request without a source.
     :param portal: the firewall treats the unknown guest's web request differently from its ping, on purpose.
     :param captures_web: the ping leaves, and the gateway itself answers the web request.
     :param forwarding_is_off: the kernel's setting ``forwarding`` is why the packet had no route.
@@ -101,7 +104,7 @@ class Trace:
         return {step for step, works in self.results.items() if not works}
 
 
-def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
+def list_guest_paths(settings: Settings, node_id: str) -> list[GuestPath]:
     """Return a path for each shared network that has room for guests."""
     planned = planned_addresses(settings)
     shared = frozenset(entry.address.ip.packed for entry in planned)
@@ -109,7 +112,7 @@ def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
     links = frozenset(
         link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
     )
-    uplinks = {version: _shared_uplink(settings, version) for version in (4, 6)}
+    uplinks = {version: _find_shared_uplink(settings, version) for version in (4, 6)}
     paths: dict[str, GuestPath] = {}
     for entry in planned:
         address = entry.address
@@ -122,7 +125,7 @@ def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
     return list(paths.values())
 
 
-def _shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
+def _find_shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
     """Return port and router of the default route that follows the active role."""
     for route in settings.routes:
         is_default = route.destination.version == version and route.destination.prefixlen == 0

@@ -35,7 +35,7 @@ _TCP_HEADER_SIZE = 20
 _IP_HEADER_SIZE = {4: 20, 16: 40}
 _IPV6_TRANSPARENT = 75
 _SKF_AD_PROTOCOL = 0xFFFFF000
-#: Bytes read of a packet: its headers and the token.
+#: Number of bytes captured per packet: enough for the headers and the token.
 _CAPTURED_SIZE = 80
 #: Offsets of the token in IPv4 and IPv6: TCP's sequence and acknowledgement numbers, or the start of the data.
 _TOKEN_AT = (24, 28, 44, 48)
@@ -69,20 +69,20 @@ class Packet(NamedTuple):
     identifier: int = 0
 
 
-def frame(target_mac: bytes, source_mac: bytes, packet: bytes) -> bytes:
+def build_frame(target_mac: bytes, source_mac: bytes, packet: bytes) -> bytes:
     """Return an IP or ARP packet with its Ethernet header."""
-    return target_mac + source_mac + _ethertype(packet).to_bytes(2) + packet
+    return target_mac + source_mac + _get_ethertype(packet).to_bytes(2) + packet
 
 
-def _ethertype(packet: bytes) -> int:
+def _get_ethertype(packet: bytes) -> int:
     return {4: _ETH_IPV4, 6: _ETH_IPV6}.get(packet[0] >> 4, _ETH_ARP)
 
 
-def _padded(payload: bytes, target: bytes) -> bytes:
+def _pad_payload(payload: bytes, target: bytes) -> bytes:
     return payload.ljust(LARGE_SIZE - _IP_HEADER_SIZE[len(target)], b"\0")
 
 
-def neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
+def build_neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
     """Return an ARP request or a neighbour solicitation.
 
     :param source: 0.0.0.0 changes nobody's cache. Never ``::``, which makes a starting target give its address up.
@@ -93,13 +93,13 @@ def neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
     return ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
 
 
-def solicited_mac(target: bytes) -> bytes:
+def get_solicited_mac(target: bytes) -> bytes:
     """Return the MAC to which a neighbour request goes if the target's is unknown."""
     return BROADCAST_MAC if len(target) == 4 else b"\x33\x33\xff" + target[-3:]
 
 
 class Capture:
-    """Sees the packets of one trace, and neighbour replies, on all devices. It slows all traffic while it is open.
+    """Captures the packets of one trace, and neighbour replies, on all devices. An open capture slows all traffic.
 
     :raises OSError: CAP_NET_RAW is missing.
     """
@@ -108,25 +108,28 @@ class Capture:
         self._token = 1 + secrets.randbelow(2**32 - 1)
         self._packets: list[Packet] = []
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
-        attach_filter(self._socket, _filter(self._token))
+        attach_filter(self._socket, _build_bpf_filter(self._token))
         self._poll = select.poll()
         self._poll.register(self._socket, select.POLLIN)
 
     def close(self) -> None:
         self._socket.close()
 
-    def echo(self, kind: Kind, source: bytes, target: bytes, hops: int, identifier: int | None = None) -> bytes:
-        """Return a ping or its reply. Each trace has another identifier, so that no tracked connection lets it pass."""
+    def build_echo(self, kind: Kind, source: bytes, target: bytes, hops: int, identifier: int | None = None) -> bytes:
+        """Build an ICMP echo request or reply.
+
+        Each trace has a new identifier, so that conntrack has no entry for it.
+        """
         protocol = socket.IPPROTO_ICMP if len(target) == 4 else socket.IPPROTO_ICMPV6
         identifier = self._token & 0xFFFF if identifier is None else identifier
         message = struct.pack("!B3xH2xI", _ECHO_TYPES[len(target)][kind], identifier, self._token)
-        return ip_packet(source, target, protocol, _padded(message, target), hops, may_fragment=False)
+        return ip_packet(source, target, protocol, _pad_payload(message, target), hops, may_fragment=False)
 
-    def syn(self, source: bytes, target: bytes, hops: int, large: bool = False) -> bytes:
-        """Return the first packet of a connection to a web server."""
+    def build_syn(self, source: bytes, target: bytes, hops: int, large: bool = False) -> bytes:
+        """Build a TCP SYN packet to a web server."""
         port = 0x8000 | self._token & 0x7FFF
         segment = struct.pack("!HHI4xBBH4x", port, _WEB_PORT, self._token - 1, 5 << 4, _TCP_SYN, 1024)
-        segment = _padded(segment, target) if large else segment
+        segment = _pad_payload(segment, target) if large else segment
         return ip_packet(source, target, socket.IPPROTO_TCP, segment, hops, may_fragment=False)
 
     def send_datagram(self, source: bytes, target: bytes) -> None:
@@ -146,9 +149,9 @@ class Capture:
             sender.sendto(self._token.to_bytes(4), (socket.inet_ntop(family, target), _DISCARD_PORT))
 
     def send(self, port: str, target_mac: bytes, packet: bytes) -> None:
-        """Put a packet on the wire. A port that is down or congested loses it."""
+        """Send a packet through a port. The packet is silently lost if the port is down or congested."""
         with suppress(OSError):
-            self._socket.sendto(packet, (port, _ethertype(packet), 0, 0, target_mac))
+            self._socket.sendto(packet, (port, _get_ethertype(packet), 0, 0, target_mac))
 
     def wait_for(self, matches: Callable[[Packet], bool], timeout_s: float) -> Packet | None:
         """Return the first matching packet since the capture began; None if none comes in time."""
@@ -156,7 +159,7 @@ class Capture:
         match = next(filter(matches, self._packets), None)
         while match is None and (left_s := deadline - boot_time_s()) > 0 and self._poll.poll(1000 * left_s):
             data, (device, ethertype, direction, _hardware, mac) = self._socket.recvfrom(_CAPTURED_SIZE)
-            if content := parse(ethertype, data, self._token):
+            if content := parse_packet(ethertype, data, self._token):
                 kind, source, identifier = content
                 packet = Packet(kind, device, direction == socket.PACKET_OUTGOING, source, mac, identifier)
                 self._packets.append(packet)
@@ -164,7 +167,7 @@ class Capture:
         return match
 
 
-def parse(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | None:
+def parse_packet(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | None:
     """Return kind, source and identifier of a test packet or a neighbour reply; None for anything else."""
     if ethertype == _ETH_ARP and len(data) >= 28 and data[7] == _ARP_REPLY:
         return Kind.NEIGHBOUR_REPLY, data[14:18], 0
@@ -192,21 +195,21 @@ def parse(ethertype: int, data: bytes, token: int) -> tuple[Kind, bytes, int] | 
     return Kind.ECHO_REQUEST if is_request else Kind.ECHO_REPLY, source, int.from_bytes(payload[4:6])
 
 
-def _filter(token: int) -> list[tuple[int, int, int, int]]:
-    """Return classic BPF that leaves the guests' own traffic in the kernel. A load beyond the end drops the packet."""
+def _build_bpf_filter(token: int) -> list[tuple[int, int, int, int]]:
+    """Return a classic BPF program that captures only test packets and neighbour replies, not the guests' traffic."""
     accept = (0x06, 0, 0, _CAPTURED_SIZE)
     drop = (0x06, 0, 0, 0)
     program = [
         (0x20, 0, 0, _SKF_AD_PROTOCOL),
         (0x15, 0, 4, _ETH_ARP),
-        (0x28, 0, 0, 6),  # load the operation
+        (0x28, 0, 0, 6),  # load the ARP operation
         (0x15, 0, 1, _ARP_REPLY),
         accept,
         drop,
         (0x15, 0, 5, _ETH_IPV6),
-        (0x30, 0, 0, 6),  # load the next header
+        (0x30, 0, 0, 6),  # load the IPv6 next-header field
         (0x15, 0, 3, socket.IPPROTO_ICMPV6),
-        (0x30, 0, 0, 40),  # load the type
+        (0x30, 0, 0, 40),  # load the ICMPv6 type
         (0x15, 0, 1, _ADVERTISEMENT),
         accept,
     ]

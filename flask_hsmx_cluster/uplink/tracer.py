@@ -17,11 +17,11 @@ from ..core.linux.ports import forwards
 from ..core.linux.virtual_mac import device_name
 from .kernel import Kernel, would_answer_arp
 from .model import GuestPath, Step, Trace
-from .packets import Capture, Kind, Packet, frame, neighbour_request, solicited_mac
+from .packets import Capture, Kind, Packet, build_frame, build_neighbour_request, get_solicited_mac
 
 #: The targets of test packets belong to nobody (RFC 7526, RFC 9637), yet only a default route leads to them.
 OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
-#: A test packet ends at the first router behind this gateway.
+#: The TTL of test packets: they expire at the first router behind this gateway.
 HOPS = 2
 #: A packet is sent this often before it counts as lost, because a busy uplink drops some.
 ATTEMPTS = 2
@@ -32,12 +32,12 @@ SHORT_TIMEOUT_S = 0.02
 #: The metric of a connected route, by IP version.
 _CONNECTED_METRIC = {4: 0, 6: 256}
 _LINK_LOCAL = ip_address("fe80::").packed
-#: Stands in for the MAC of a point-to-point device.
+#: Placeholder MAC for a point-to-point device, which has none.
 _NO_MAC = bytes.fromhex("0248534d5800")
 
 
 class Tracer:
-    """Opens its sockets at the first use. Not thread-safe."""
+    """Tests a guest's path with injected packets. Sockets are opened at the first use. Not thread-safe."""
 
     @cached_property
     def _requests(self) -> RequestSocket:
@@ -53,7 +53,7 @@ class Tracer:
 
     def has_carrier(self, port: str) -> bool:
         """:raises NetworkError: the kernel did not answer."""
-        link = Kernel(self._requests).link(port)
+        link = Kernel(self._requests).get_link(port)
         return link is not None and link.carrier
 
     def trace(self, path: GuestPath, active: bool, known_portal: bool = False) -> Trace:
@@ -64,12 +64,13 @@ class Tracer:
         :raises OSError: a socket cannot be opened.
         """
         kernel = Kernel(self._requests)
-        port = kernel.link(path.port)
+        port = kernel.get_link(path.port)
         if port is None or not port.carrier or port.part_of or len(port.mac) != 6:
             return Trace()
         if active and not kernel.route_to(path.address.ip.packed).local:
             return Trace()
-        with closing(Capture()) as capture, ExitStack() as routes:  # the routes go first: closing takes milliseconds
+        # Remove the routes first: closing the capture is slow.
+        with closing(Capture()) as capture, ExitStack() as routes:
             return _TraceRun(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
 
 
@@ -97,7 +98,7 @@ class _TraceRun:
         self._port = port
         self._active = active
         #: The device that has the shared address.
-        self._device = (kernel.link(device_name(port.name)) if active and path.virtual_mac else None) or port
+        self._device = (kernel.get_link(device_name(port.name)) if active and path.virtual_mac else None) or port
         self._outside = OUTSIDE[path.address.version]
         self._nobody = bytes(len(self._outside))
         self._trace = Trace(uplink=path.uplink)
@@ -124,28 +125,28 @@ class _TraceRun:
         guest = self._path.guest
         address = self._path.address
         for link in {self._port, self._device}:
-            self._kernel.absorb(guest, link._replace(mac=self._port.mac))
+            self._kernel.add_blackhole_neighbour(guest, link._replace(mac=self._port.mac))
         if self._active:
             return address.ip.packed
         route = self._kernel.route_to(guest)
         if route.device == self._port.device and route.source and ip_address(route.source) in address.network:
             return route.source
-        if not self._kernel.has_route_before(guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]):
-            self._routes.enter_context(self._kernel.host_route(guest, self._port.device))
+        if not self._kernel.has_preferred_route(guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]):
+            self._routes.enter_context(self._kernel.add_temporary_host_route(guest, self._port.device))
         return b""
 
     def _prepare_uplink(self) -> bool:
         """Check the port that the settings name. Return whether a host route stands in for the shared default route."""
         if not self._path.uplink:
             return False
-        link = self._kernel.link(self._path.uplink)
+        link = self._kernel.get_link(self._path.uplink)
         self._results[Step.CARRIER] = link is not None and link.carrier
         if link is None or not link.carrier or self._active or not self._path.router:
             return False
-        if self._kernel.has_route_before(self._outside, 0, ROUTE_METRIC):
+        if self._kernel.has_preferred_route(self._outside, 0, ROUTE_METRIC):
             return False
-        self._kernel.absorb(self._outside, link)
-        self._routes.enter_context(self._kernel.host_route(self._outside, link.device))
+        self._kernel.add_blackhole_neighbour(self._outside, link)
+        self._routes.enter_context(self._kernel.add_temporary_host_route(self._outside, link.device))
         return True
 
     # -- between guest and gateway ----------------------------------------------------------------------------
@@ -165,21 +166,25 @@ class _TraceRun:
         def is_answer(packet: Packet) -> bool:
             return self._goes_to_guest(packet, Kind.ECHO_REPLY, Kind.TCP_REPLY) and packet.source == gateway
 
-        request = neighbour_request(guest, self._port.mac, gateway)
-        ping = capture.echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
-        self._results[Step.ARP] = bool(self._exchange(lambda: self._from_guest(request, ping), is_arp_reply))
+        request = build_neighbour_request(guest, self._port.mac, gateway)
+        ping = capture.build_echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
+        self._results[Step.ARP] = bool(
+            self._send_and_wait(lambda: self._inject_guest_packets(request, ping), is_arp_reply)
+        )
         self._results[Step.PING] = bool(
             capture.wait_for(is_answer, SHORT_TIMEOUT_S)
-            or self._exchange(lambda: self._from_guest(ping, capture.syn(guest, gateway, HOPS)), is_answer)
+            or self._send_and_wait(
+                lambda: self._inject_guest_packets(ping, capture.build_syn(guest, gateway, HOPS)), is_answer
+            )
         )
 
     def _test_peer(self) -> None:
-        if source := self._neutral_source(self._port):
-            self._results[Step.PEER] = self._is_answered(self._port, source, self._path.address.ip.packed)
+        if source := self._get_neutral_source(self._port):
+            self._results[Step.PEER] = self._probe_neighbour(self._port, source, self._path.address.ip.packed)
 
     def _test_local_route(self) -> None:
         try:
-            packet = self._exchange(
+            packet = self._send_and_wait(
                 lambda: self._capture.send_datagram(self._path.address.ip.packed, self._path.guest),
                 lambda packet: self._goes_to_guest(packet, Kind.DATAGRAM),
             )
@@ -192,11 +197,11 @@ class _TraceRun:
     # -- between guest and internet ---------------------------------------------------------------------------
 
     def _test_uplink(self, route: KernelRoute, simulated: bool, known_portal: bool) -> None:
-        if self._results.get(Step.CARRIER) is False or (self._path.dials and not self._active):
+        if self._results.get(Step.CARRIER) is False or (self._path.uses_pppoe and not self._active):
             return
         departure = self._ping_outside(route)
-        route = self._route_taken(route, departure)
-        link = self._kernel.link(route.device) if route.device else None
+        route = self._find_actual_route(route, departure)
+        link = self._kernel.get_link(route.device) if route.device else None
         if link is not None and link.name in self._path.links:  # the passive gateway's own internet access
             self._results[Step.ROUTE] = False
             return
@@ -211,11 +216,11 @@ class _TraceRun:
             self._test_tcp()
         elif link is not None:
             self._results[Step.ROUTE] = True
-            self._trace.portal = known_portal or self._request_page() is not None
+            self._trace.portal = known_portal or self._send_web_request() is not None
             if not self._trace.portal:
                 self._results[Step.FORWARD] = False
             self._test_local_nat(link)
-        elif not self._path.dials:  # a connection that is down has its own alarm
+        elif not self._path.uses_pppoe:  # a PPPoE connection that is down has its own alarm
             self._results[Step.ROUTE] = False
             version = self._path.address.version
             self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
@@ -223,49 +228,56 @@ class _TraceRun:
             self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
 
     def _ping_outside(self, route: KernelRoute) -> Packet | None:
-        """Return the guest's ping as it leaves. A firewall mark may give it a way that the lookup does not show."""
-        ping = self._capture.echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
-        link = self._kernel.link(route.device) if route.device else None
+        """Inject a guest's ping and return the outgoing packet.
+
+        A firewall mark may route it differently from the lookup.
+        """
+        ping = self._capture.build_echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
+        link = self._kernel.get_link(route.device) if route.device else None
         if link is not None and link.carrier and link.name not in self._path.links:
-            return self._exchange(lambda: self._from_guest(ping), self._goes_outside)
-        self._from_guest(ping)
+            return self._send_and_wait(lambda: self._inject_guest_packets(ping), self._goes_outside)
+        self._inject_guest_packets(ping)
         return self._capture.wait_for(self._goes_outside, SHORT_TIMEOUT_S)
 
-    def _route_taken(self, route: KernelRoute, departure: Packet | None) -> KernelRoute:
-        """Correct a lookup by what the ping did. The router is unknown if no lookup leads where the ping left."""
+    def _find_actual_route(self, route: KernelRoute, departure: Packet | None) -> KernelRoute:
+        """Return the route that the ping really took.
+
+        The router is unknown if no route lookup matches the outgoing port.
+        """
 
         def arrives_on_macvlan(packet: Packet) -> bool:
             return not packet.outgoing and packet.kind is Kind.ECHO_REQUEST and packet.device == self._device.name
 
-        if self._device != self._port and not self._capture.wait_for(arrives_on_macvlan, 0):  # it was steered
+        # The ping was steered to the port.
+        if self._device != self._port and not self._capture.wait_for(arrives_on_macvlan, 0):
             route = self._kernel.route_to(self._outside, self._path.guest, self._port.device)
-        link = self._kernel.link(departure.device) if departure else None
+        link = self._kernel.get_link(departure.device) if departure else None
         return route if link is None or link.device == route.device else KernelRoute(link.device)
 
     def _test_tcp(self) -> None:
-        """A firewall may forward pings and nothing else, as ufw does by default."""
-        packet = self._request_page()
+        """Test that TCP is forwarded too. A firewall may forward only pings, as ufw does by default."""
+        packet = self._send_web_request()
         if packet is not None and packet.kind is Kind.TCP_REPLY:
             self._trace.captures_web = True
         else:
             self._results[Step.TCP] = packet is not None
 
-    def _request_page(self) -> Packet | None:
-        """Return a guest's web request as it leaves, or the answer of a portal that captures it."""
+    def _send_web_request(self) -> Packet | None:
+        """Inject a guest's TCP SYN. Return the outgoing packet, or the reply of a captive portal that intercepts it."""
 
         def is_handled(packet: Packet) -> bool:
             captured = self._goes_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
             return captured or (packet.outgoing and packet.kind is Kind.LARGE_SYN)
 
-        # Only a large one counts as passed, or a small MTU would look like a portal.
-        syns = [self._capture.syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
-        return self._exchange(lambda: self._from_guest(*syns), is_handled)
+        # Only the large SYN counts as forwarded. The small SYN distinguishes a low MTU from a captive portal.
+        syns = [self._capture.build_syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
+        return self._send_and_wait(lambda: self._inject_guest_packets(*syns), is_handled)
 
     def _test_local_nat(self, uplink: KernelLink) -> None:
-        """A local packet bypasses the ``forward`` chain, and still meets the NAT rules."""
+        """Test NAT with a local packet, which bypasses the ``forward`` chain but still passes the NAT rules."""
         source = self._path.address.ip.packed
-        with suppress(OSError):  # a firewall may forbid it
-            departure = self._exchange(
+        with suppress(OSError):  # a firewall may forbid the datagram
+            departure = self._send_and_wait(
                 lambda: self._capture.send_datagram(source, self._outside),
                 lambda packet: packet.outgoing and packet.kind is Kind.DATAGRAM and packet.device == uplink.name,
             )
@@ -276,19 +288,23 @@ class _TraceRun:
         capture = self._capture
         public = departure.source
         self._results[Step.NAT] = public != self._path.guest
-        if not self._results[Step.NAT]:  # a portal may have gone together with NAT
+        if not self._results[Step.NAT]:  # the portal's rules may have vanished with the NAT rules
             self._results[Step.LOCAL_NAT] = False
-        link = self._uplink_port(departure.device)
+        link = self._find_uplink_port(departure.device)
         if link is None or not link.carrier:
             return
         self._trace.uplink = self._path.uplink or link.name
         is_ethernet = len(link.mac) == len(departure.mac) == 6
         source_mac, target_mac = (link.mac, departure.mac) if is_ethernet else (_NO_MAC, _NO_MAC)
-        reply = capture.echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
-        frames = [frame(target_mac, source_mac, reply)]
+        reply = capture.build_echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
+        frames = [build_frame(target_mac, source_mac, reply)]
         asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not simulated
         if asks_arp:
-            frames.append(frame(solicited_mac(public), source_mac, neighbour_request(self._nobody, link.mac, public)))
+            frames.append(
+                build_frame(
+                    get_solicited_mac(public), source_mac, build_neighbour_request(self._nobody, link.mac, public)
+                )
+            )
 
         def send() -> None:
             self._injector.inject(link.device, frames)
@@ -299,9 +315,9 @@ class _TraceRun:
         def is_arp_reply(packet: Packet) -> bool:
             return packet.outgoing and packet.kind is Kind.NEIGHBOUR_REPLY and packet.source == public
 
-        self._results[Step.REPLY] = self._exchange(send, is_reply) is not None
+        self._results[Step.REPLY] = self._send_and_wait(send, is_reply) is not None
         if asks_arp:
-            answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._exchange(send, is_arp_reply)
+            answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._send_and_wait(send, is_arp_reply)
             self._results[Step.UPLINK_ARP] = answer is not None
         elif simulated and len(public) == 4 and self._results[Step.NAT]:
             # Without an address on the uplink, ``masquerade`` borrows one from another port.
@@ -309,20 +325,20 @@ class _TraceRun:
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
     def _test_router(self, link: KernelLink, router: bytes, simulated: bool) -> None:
-        port = self._uplink_port(link.name)
+        port = self._find_uplink_port(link.name)
         if not router or port is None or len(port.mac) != 6:
             return
-        neighbour = self._kernel.neighbour(router, link.device)
-        source = self._source_towards(router, port, simulated)
+        neighbour = self._kernel.get_neighbour(router, link.device)
+        source = self._choose_source_for_router(router, port, simulated)
         if not source:
             return
-        answered = self._is_answered(port, source, router, neighbour.permanent_mac)
+        answered = self._probe_neighbour(port, source, router, neighbour.permanent_mac)
         self._results[Step.ROUTER] = answered
         if not answered and not neighbour.permanent_mac:
             is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
             self._trace.router_is_dead = any(source) or is_stuck
 
-    def _source_towards(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
+    def _choose_source_for_router(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
         """Return the address from which to ask the router; b"" if there is none.
 
         A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
@@ -330,20 +346,20 @@ class _TraceRun:
         local = self._kernel.route_to(self._outside)
         if not simulated and local.device == port.device and local.source and local.source not in self._path.shared:
             return local.source
-        return self._own_address(port, router) or self._neutral_source(port)
+        return self._find_own_address(port, router) or self._get_neutral_source(port)
 
-    def _uplink_port(self, device: str) -> KernelLink | None:
+    def _find_uplink_port(self, device: str) -> KernelLink | None:
         """Return a device, or the port below it if it has the uplink's virtual MAC. Replies arrive there."""
         on_macvlan = self._path.uplink and device == device_name(self._path.uplink)
-        return self._kernel.link(self._path.uplink if on_macvlan else device)
+        return self._kernel.get_link(self._path.uplink if on_macvlan else device)
 
     # -- sending and waiting ----------------------------------------------------------------------------------
 
-    def _neutral_source(self, link: KernelLink) -> bytes:
+    def _get_neutral_source(self, link: KernelLink) -> bytes:
         """Return the source of a neighbour request that needs no address in the target's network; b"" if none."""
-        return self._nobody if self._path.address.version == 4 else self._own_address(link, _LINK_LOCAL)
+        return self._nobody if self._path.address.version == 4 else self._find_own_address(link, _LINK_LOCAL)
 
-    def _own_address(self, link: KernelLink, neighbour: bytes) -> bytes:
+    def _find_own_address(self, link: KernelLink, neighbour: bytes) -> bytes:
         """Return a device's address in a neighbour's network, unless it is shared; b"" if it has none."""
         for address in self._kernel.addresses():
             if address.device != link.device:
@@ -353,8 +369,8 @@ class _TraceRun:
                 return packed
         return b""
 
-    def _is_answered(self, link: KernelLink, source: bytes, target: bytes, target_mac: bytes = b"") -> bool:
-        """Ask for a neighbour on the wire.
+    def _probe_neighbour(self, link: KernelLink, source: bytes, target: bytes, target_mac: bytes = b"") -> bool:
+        """Send an ARP request or a neighbour solicitation, and return whether it is answered.
 
         :param target_mac: ask only this MAC.
         """
@@ -362,13 +378,15 @@ class _TraceRun:
         def is_reply(packet: Packet) -> bool:
             return packet.kind is Kind.NEIGHBOUR_REPLY and not packet.outgoing and packet.source == target
 
-        request = neighbour_request(source, link.mac, target)
-        mac = target_mac or solicited_mac(target)
-        return bool(self._exchange(lambda: self._capture.send(link.name, mac, request), is_reply))
+        request = build_neighbour_request(source, link.mac, target)
+        mac = target_mac or get_solicited_mac(target)
+        return bool(self._send_and_wait(lambda: self._capture.send(link.name, mac, request), is_reply))
 
-    def _from_guest(self, *packets: bytes) -> None:
-        # With the port's own MAC as the source, the decision core does not take the imaginary guest for a neighbour.
-        self._injector.inject(self._port.device, [frame(self._device.mac, self._port.mac, data) for data in packets])
+    def _inject_guest_packets(self, *packets: bytes) -> None:
+        # The source is the port's own MAC, so that the decision core does not count the simulated guest as a neighbour.
+        self._injector.inject(
+            self._port.device, [build_frame(self._device.mac, self._port.mac, data) for data in packets]
+        )
 
     def _goes_to_guest(self, packet: Packet, *kinds: Kind) -> bool:
         return packet.outgoing and packet.kind in kinds and packet.device == self._port.name
@@ -377,7 +395,7 @@ class _TraceRun:
         is_elsewhere = packet.device not in (self._port.name, self._device.name, "lo")
         return packet.outgoing and packet.kind is Kind.ECHO_REQUEST and is_elsewhere
 
-    def _exchange(self, send: Callable[[], None], matches: Callable[[Packet], bool]) -> Packet | None:
+    def _send_and_wait(self, send: Callable[[], None], matches: Callable[[Packet], bool]) -> Packet | None:
         for _ in range(ATTEMPTS):
             send()
             if packet := self._capture.wait_for(matches, ATTEMPT_TIMEOUT_S):

@@ -12,9 +12,9 @@ from typing import Annotated
 from ..core.values import max_length
 from .model import GuestPath, Step, Trace
 
-#: Consecutive failed traces that make a fault.
+#: Number of consecutive failed traces after which a path counts as faulty.
 FAILURE_THRESHOLD = 4
-#: Consecutive comparisons that the peer must win. After the first, a fault of both may just have ended.
+#: Number of consecutive comparisons that the peer must win. A single win may only mean that a common fault has ended.
 COMPARISON_THRESHOLD = 2
 #: A gateway that failed while it was active gets another try once the peer has not asked about the path this long, s.
 RETRY_DELAY_S = 600.0
@@ -60,12 +60,12 @@ class PathWatch:
         self.traced_at: float | None = None
         #: The step that failed in the last trace, although it should work.
         self.failure: Step | None = None
-        #: The step that has failed often enough to count.
+        #: The step that has failed in :data:`FAILURE_THRESHOLD` consecutive traces.
         self.fault: Step | None = None
         #: The last trace came too soon after a change of role to show what works in the new one.
         self.is_provisional = False
-        #: The peer has not been told all that has worked here.
-        self.has_news = True
+        #: True if some successful steps have not been reported to the peer yet.
+        self.has_unsent_results = True
         self.rules_follow_role = rules_follow_role
         self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
         self._faults_while_active: set[Step] = set()
@@ -95,26 +95,29 @@ class PathWatch:
         return next((step for step in Step if step in steps), None)
 
     def change_role(self, active: bool, now: float) -> None:
-        """Keep the role from coming back for a fault that only an active gateway may be able to see."""
+        """Handle a role change.
+
+        A fault seen while active bars this gateway for a time, since it may not show while passive.
+        """
         self.traced_at = None
         if self.fault is not None and not active:
             self._barred_until = now + RETRY_DELAY_S
             self._faults_while_active.add(self.fault)
 
     def record(self, trace: Trace, active: bool, settled: bool, now: float) -> None:
-        """Take a trace.
+        """Record the result of a trace.
 
-        :param settled: the role is old enough for services and hooks to have done their work.
+        :param settled: services and hooks have had time to finish since the last role change.
         """
         seen_while_passive = not active and self.traced_at is not None and self.failure is not None
         self.trace = trace
         self.traced_at = now
-        expected = self._expected(active)
+        expected = self._get_expected_steps(active)
         self.failure = next((step for step in Step if step in expected and trace.results.get(step) is False), None)
         self._is_uplink |= trace.faces_uplink and self.failure is None
         self.is_provisional = self.rules_follow_role and not settled
         if not self.is_provisional and not self._is_uplink:
-            self.has_news |= not trace.passed <= self._worked[active]
+            self.has_unsent_results |= not trace.passed <= self._worked[active]
             self._worked[active] |= trace.passed
         if self.failure is None:
             if seen_while_passive or active:
@@ -129,15 +132,15 @@ class PathWatch:
 
     def would_fail(self, trace: Trace) -> bool:
         """Return whether a trace of the passive gateway lacks a step that is expected so far."""
-        return not trace.failed.isdisjoint(self._expected(active=False))
+        return not trace.failed.isdisjoint(self._get_expected_steps(active=False))
 
-    def _expected(self, active: bool) -> set[Step]:
+    def _get_expected_steps(self, active: bool) -> set[Step]:
         expected = self._worked[active] | {Step.CARRIER}
         if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
             expected.add(Step.ROUTER)
         if not self.rules_follow_role:
             expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
-        if self.trace.forwarding_is_off:  # both roles need that setting, whatever the firmware does
+        if self.trace.forwarding_is_off:  # both roles need IP forwarding, whatever the firmware does
             expected |= self._worked[True] & {Step.ROUTE}
         if Step.PING not in self.trace.results:  # a gateway without an address cannot capture a web request
             if self._peer_has_portal:
@@ -146,7 +149,7 @@ class PathWatch:
                 expected.discard(Step.TCP)
         return expected
 
-    def report(self, now: float) -> PathReport:
+    def build_report(self, now: float) -> PathReport:
         fit = self.traced_at is not None and self.failure is None and now >= self._barred_until
         return PathReport(
             self.path.key,
@@ -158,27 +161,27 @@ class PathWatch:
             self.trace.captures_web,
         )
 
-    def note_peer_fault(self, now: float) -> None:
-        """The peer fails on this path too, so this gateway's own failure in the active role stays plausible."""
+    def record_peer_fault(self, now: float) -> None:
+        """Record that the peer fails on this path too. If this gateway is barred for a fault, the bar is extended."""
         if now < self._barred_until:
             self._barred_until = now + RETRY_DELAY_S
 
-    def learn(self, peer: PathReport) -> None:
-        """Expect what has worked on the peer. What fails on both is left out, so that two restarts accept it."""
+    def learn_from_peer(self, peer: PathReport) -> None:
+        """Expect the steps that have worked on the peer, except those that now fail on both gateways."""
         self._peer_has_portal = peer.portal
         self._peer_captures_web = peer.captures_web
         common = set(peer.failed) if self.traced_at is None else self.trace.failed.intersection(peer.failed)
         for active, steps in ((True, peer.active), (False, peer.passive)):
             self._worked[active] |= {step for step in Step if step in steps and step not in common}
 
-    def compare(self, peer: PathReport | None) -> None:
+    def compare_with_peer(self, peer: PathReport | None) -> None:
         """Compare a fault with a trace that the peer has made since; None if it could not be asked."""
         self._compared = True
         if peer is None or self.fault is None:
             self._peer_wins = 0
             return
         lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
-        is_ambiguous = self.fault is Step.PEER  # either end may be why the gateways do not hear each other
-        is_pinged = self.fault is Step.PING and Step.PING in peer.passive  # the peer's own pings decide
+        is_ambiguous = self.fault is Step.PEER  # either gateway may cause a failed peer check
+        is_pinged = self.fault is Step.PING and Step.PING in peer.passive  # the peer's own ping test decides
         wins = peer.fit and self.fault not in peer.failed and not (lacks_uplink or is_ambiguous or is_pinged)
         self._peer_wins = self._peer_wins + 1 if wins else 0

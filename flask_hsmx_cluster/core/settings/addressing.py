@@ -54,14 +54,14 @@ def address_fault(interface: Interface) -> str:
     return ""
 
 
-def address_finding(address: object, fault: str, field: str) -> Finding:
-    """Return the finding for a result of :func:`address_fault`."""
+def build_address_finding(address: object, fault: str, field: str) -> Finding:
+    """Return the validation message for an address that :func:`address_fault` has rejected."""
     return Finding(
         "address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault), ADDRESS_REMEDY, field
     )
 
 
-def overlap(first: Interface, other: Interface) -> bool:
+def networks_overlap(first: Interface, other: Interface) -> bool:
     """Return whether the networks of two addresses have addresses in common."""
     # networks of different families cannot be compared
     return first.version == other.version and (
@@ -70,7 +70,7 @@ def overlap(first: Interface, other: Interface) -> bool:
 
 
 class NetworkIndex:
-    """An index for finding overlaps among thousands of networks: fifty times as fast as :func:`overlap`."""
+    """An index for finding overlaps among thousands of networks: fifty times as fast as :func:`networks_overlap`."""
 
     def __init__(self, entries: Iterable[tuple[str, Interface, str]] = ()) -> None:
         self._all: dict[int, list[tuple[int, int, str, Interface, str]]] = {4: [], 6: []}
@@ -79,16 +79,16 @@ class NetworkIndex:
 
     def add(self, port: str, address: Interface, owner: str) -> None:
         """Add the network of an address; ``owner`` describes it."""
-        first, last = _bounds(address)
+        first, last = _get_address_range(address)
         self._all[address.version].append((first, last, port, address, owner))
 
-    def overlapping(self, port: str, address: Interface) -> Iterator[tuple[str, Interface, str]]:
+    def find_overlapping(self, port: str, address: Interface) -> Iterator[tuple[str, Interface, str]]:
         """Yield the networks on other ports that overlap with an address's network, in insertion order."""
-        first, last = _bounds(address)
+        first, last = _get_address_range(address)
         for start, end, where, other, owner in self._all[address.version]:
             if start <= last and first <= end and where != port:
                 yield where, other, owner
 
 
-def _bounds(address: Interface) -> tuple[int, int]:
+def _get_address_range(address: Interface) -> tuple[int, int]:
     return int(address.network.network_address), int(address.network.broadcast_address)

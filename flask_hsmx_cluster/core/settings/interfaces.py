@@ -14,7 +14,7 @@ from typing import Annotated
 from ..values import Interface, Json, Text, max_length, read
 
 MAX_INTERFACES = 64
-#: Own addresses of one gateway on one port.
+#: Maximum number of own addresses of one gateway on one port.
 MAX_ADDRESSES = 8
 KEY = "interfaces"
 
@@ -25,7 +25,7 @@ class NetworkInterface:
 
     :param port: name of the network port on both gateways.
     :param addresses: by node id; a gateway that is not named keeps what its own network settings give it.
-    :param apart: the operator ticked that the two gateways need not be in one subnet here.
+    :param apart: the two gateways need not be in one subnet on this port.
     """
 
     port: Text

@@ -134,7 +134,7 @@ class OfferJson(TypedDict):
 
 
 def read_object(data: object) -> Json:
-    """Check only that an argument is an object. Its handler reads the content, and names the field that is wrong."""
+    """Check only that an argument is a JSON object. The request's handler validates the content."""
     return read(Json, data)
 
 

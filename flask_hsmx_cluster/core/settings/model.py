@@ -29,11 +29,11 @@ BOOT_HOLD_S = (1, 3, 120)
 ANNOUNCE_REFRESH_S = (10, 100, 100)
 STALE_WAIT_S = (0, 60, 86400)
 PREFERRED_DELAY_MIN = (1, 10, 1440)
-#: Time to confirm settings that are saved on trial, s: (lowest, that of the pages, highest).
+#: Timeout for confirming settings that are saved on trial, s: (lowest, default of the web pages, highest).
 CONFIRM_WITHIN_S = (10, 60, 3600)
 MAX_VIRTUAL_IPS = 2
 MAX_REFERENCES = 4
-#: Longest dict form as JSON, bytes: an offer to the peer holds two of them.
+#: Maximum size of the settings as JSON, bytes. One message to the peer must hold two revisions.
 MAX_SIZE = 256 * 1024
 
 
@@ -43,7 +43,7 @@ class VirtualIP:
 
     :param address: address and prefix length.
     :param port: name of the network port on both gateways.
-    :param off_subnet: the operator ticked that the address need not lie in the port's own subnet.
+    :param off_subnet: the address need not lie in the port's own subnet.
     :param virtual_mac: carry the address on a macvlan with a MAC of its own, so that a failover
         changes no neighbour's cache (for networks whose equipment ignores or forbids announcements).
     """
@@ -84,7 +84,7 @@ class Node:
 
 @dataclass(frozen=True)
 class Advanced:
-    """Timing. Defaults suit a cable between two healthy machines.
+    """The advanced settings, mostly timing. The defaults suit a direct cable between two healthy machines.
 
     :param heartbeat_ms: interval of heartbeats, ms.
     :param ping_pongs: unanswered probes per path before a failover.
@@ -94,8 +94,8 @@ class Advanced:
     :param stale_wait_s: how much longer a gateway that starts alone listens if its data may be older than the other
         one's, s; None: it then serves only on request.
     :param references: addresses that a healthy gateway can reach.
-    :param preferred: node id of the gateway that takes over again once it is well; "": none.
-    :param preferred_delay_min: how long it must be well before, minutes.
+    :param preferred: node id of the gateway that takes over again once it is healthy; "": none.
+    :param preferred_delay_min: how long that gateway must be healthy first, minutes.
     """
 
     heartbeat_ms: Integer = HEARTBEAT_MS[1]
@@ -110,7 +110,10 @@ class Advanced:
 
 
 def _read_advanced(data: object) -> Advanced:
-    """Ignore the delay without a preferred gateway, so that the digest does not depend on it."""
+    """Read the advanced settings.
+
+    The failback delay is ignored without a preferred gateway, to keep the digest stable.
+    """
     given = read(Json, data)
     if not given.get("preferred"):
         given |= {"preferred": "", "preferred_delay_min": PREFERRED_DELAY_MIN[1]}
@@ -189,11 +192,14 @@ def from_dict(data: object) -> Settings:
 
 def can_lock_out(before: Settings, after: Settings) -> bool:
     """Return whether a change can cut somebody off from the pages: it touches an address, a route or a link."""
-    return _reachability(before) != _reachability(after)
+    return _keep_reachability_settings(before) != _keep_reachability_settings(after)
 
 
-def _reachability(settings: Settings) -> Settings:
-    """Return settings without what cannot cut anybody off. So a new setting counts as risky until it is named here."""
+def _keep_reachability_settings(settings: Settings) -> Settings:
+    """Return the settings without the parts that cannot lock an operator out.
+
+    Any part not named here counts as risky.
+    """
     return replace(
         settings,
         nodes=(),
@@ -206,7 +212,7 @@ def _reachability(settings: Settings) -> Settings:
 
 
 def timing_of(advanced: Advanced) -> Timing:
-    """Return the decision core's intervals."""
+    """Convert the advanced settings to the timing parameters of the decision core."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,
         round_probes=advanced.ping_pongs,

@@ -13,7 +13,7 @@ from ..values import OMIT_DEFAULT, Address, AnyNetwork, Constraint, Interface, T
 
 MAX_NETWORKS = 256
 MAX_ALIASES = 2000
-#: For each IPv6 address that is added or renewed Linux looks at all others: a thousand cost 0.3 s (measured).
+#: Maximum number of IPv6 aliases. Linux scans all addresses to add or renew one: a thousand take 0.3 s (measured).
 MAX_ALIASES6 = 200
 MAX_ROUTES = 64
 #: Longest name of a network and note of an alias, characters.
@@ -21,9 +21,9 @@ MAX_LABEL_LENGTH = 64
 #: Modes of router advertisements. "": none are sent. *slaac*: guests generate their addresses. *stateless-dhcp*: the
 #: same, with other options from DHCPv6. *dhcp*: DHCPv6 also assigns addresses.
 ADVERTISE = ("", "slaac", "stateless-dhcp", "dhcp")
-#: Advertised networks of a port: they must fit into one packet.
+#: Maximum number of advertised networks per port: they must fit into one router advertisement.
 MAX_ADVERTISED = 16
-#: Their keys in the settings.
+#: The keys under which the settings store networks, aliases and routes.
 KEYS = ("networks", "aliases", "routes")
 #: The kernel takes no route with a zone (``fe80::1%lan0``).
 _NO_ZONE = Constraint(lambda text: "%" not in text, "an address without a zone (%interface)")
@@ -54,7 +54,7 @@ class Network:
 
 @dataclass(frozen=True)
 class Alias:
-    """One more address of the active gateway.
+    """An additional IP address of the active gateway.
 
     :param note: what it is for.
     """
@@ -66,7 +66,7 @@ class Alias:
 
 @dataclass(frozen=True)
 class Route:
-    """A route through a router in a shared network: it comes and goes with the address in that network.
+    """A route through a router in a shared network. It exists only while the gateway has its address in that network.
 
     :param via: the router.
     :param port: the port of the address, or None: whichever has it.

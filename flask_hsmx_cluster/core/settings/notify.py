@@ -18,13 +18,13 @@ KEY: Final = "notify"
 KINDS = ("mail", "webhook", "syslog")
 #: Transport security of SMTP, with its default port.
 SECURITY = {"starttls": 587, "tls": 465, "none": 25}
-#: From the least to the most severe.
+#: The severities of notifications, in ascending order.
 SEVERITIES = ("info", "warning", "critical")
 MAX_TARGETS = 8
 MAX_RECIPIENTS = 8
-#: Longest password and other text, characters.
+#: Maximum length of a target's password and other text fields, characters.
 MAX_TEXT_LENGTH = 200
-#: Longest address, characters.
+#: Maximum length of a target's address, characters.
 MAX_URL_LENGTH = 2000
 #: From this protocol on, a URL may name its format, and may be longer than :data:`MAX_TEXT_LENGTH`.
 URL_PROTOCOL = 6
@@ -33,11 +33,11 @@ _Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
 REPEAT_MIN = (1, 30, 1440)
 #: Interval of reminders: lowest (0: never), default and highest, hours.
 REMIND_H = (0, 24, 720)
-#: In place of the path and query of a URL. It is not ASCII, so such a URL can never be saved as it is.
+#: Placeholder for the hidden path and query of a URL. It is not ASCII, so a masked URL cannot be saved by mistake.
 HIDDEN_PATH = "/…"
 #: Usual ports of syslog by transport.
 _SYSLOG_PORTS = {"udp": 514, "tcp": 601}
-#: A URL may name its format as its fragment, which is never sent. That needs no new column in the node store.
+#: Payload formats of webhooks. The URL's fragment (``#slack``) selects the format, and is never sent.
 FORMATS = ("json", "slack", "teams", "discord", "google-chat", "ntfy")
 
 
@@ -88,7 +88,7 @@ class Target:
         return read(cls, row)
 
 
-def masked_address(row: TargetJson) -> str:
+def mask_address(row: TargetJson) -> str:
     """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
     address = row["address"]
     with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None
@@ -100,11 +100,11 @@ def mail_server(target: Target) -> tuple[str, int]:
 
     :raises ValueError: the address is invalid.
     """
-    return _host_and_port(urlsplit(f"//{target.address}"), SECURITY[target.security])
+    return _parse_host_and_port(urlsplit(f"//{target.address}"), SECURITY[target.security])
 
 
 def webhook(target: Target) -> SplitResult:
-    """Return a webhook's URL, taken apart.
+    """Parse a webhook's URL into its components.
 
     :raises ValueError: the URL is invalid or not allowed.
     """
@@ -113,7 +113,7 @@ def webhook(target: Target) -> SplitResult:
         raise ValueError("not an http or https URL")
     if " " in target.address or not url.hostname or "@" in url.netloc:
         raise ValueError("no host, or a user name in the URL")
-    _host_and_port(url._replace(path="", query="", fragment=""), 443)
+    _parse_host_and_port(url._replace(path="", query="", fragment=""), 443)
     return url
 
 
@@ -129,11 +129,11 @@ def syslog_server(target: Target) -> tuple[str, str, int]:
         return "unix", url.path, 0
     if url.scheme not in _SYSLOG_PORTS:
         raise ValueError("neither udp, tcp nor unix")
-    return (url.scheme, *_host_and_port(url, _SYSLOG_PORTS[url.scheme]))
+    return (url.scheme, *_parse_host_and_port(url, _SYSLOG_PORTS[url.scheme]))
 
 
-def _host_and_port(url: SplitResult, default_port: int) -> tuple[str, int]:
-    """Return host and port of a URL that has nothing else."""
+def _parse_host_and_port(url: SplitResult, default_port: int) -> tuple[str, int]:
+    """Return host and port of a URL, which must have no other components."""
     host = url.hostname or ""
     known = host and host.isascii() and all(char.isalnum() or char in ".:-_%" for char in host)
     if not known or host.startswith("-") or url.path or url.query or url.fragment or "@" in url.netloc:

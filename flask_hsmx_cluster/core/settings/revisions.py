@@ -42,7 +42,7 @@ _SIGNING_LABEL = b"hsmx-cluster settings revision 1\0"
 
 
 class RevisionRefused(ClusterError):
-    """A revision does not fit this gateway's, or its signature is not the cluster's.
+    """A revision was refused: it conflicts with this gateway's revisions, or its signature is invalid.
 
     :param reason: ``busy``, ``diverged``, ``conflict``, ``unknown``, ``signature`` or ``malformed``.
     """
@@ -62,7 +62,7 @@ class Revision:
     :param parent: digest of the revision that it was edited from; empty for the first.
     :param merged: digest of the revision that it overrules, where it ended a conflict; else empty.
     :param author: id of the node on which it was entered.
-    :param changed_at: wall time of the edit, ISO 8601, for people only.
+    :param changed_at: wall time of the edit, ISO 8601, for display only.
     :param key_id: cluster key of the signature.
     """
 
@@ -84,19 +84,19 @@ class Revision:
 
     def signed(self, key: Key) -> Revision:
         """Return the revision with a signature by a cluster key."""
-        signed = replace(self, key_id=key.key_id, signature=_signature(key, self.digest))
-        vars(signed)["digest"] = self.digest  # keeps the cached value: the signature is not part of it
+        signed = replace(self, key_id=key.key_id, signature=_compute_signature(key, self.digest))
+        vars(signed)["digest"] = self.digest  # reuse the cached digest, which does not cover the signature
         return signed
 
     def verify(self, keys: Sequence[Key]) -> None:
         """Raise :class:`RevisionRefused` unless one of the cluster's keys signed it."""
         for key in keys:
-            if key.key_id == self.key_id and hmac.compare_digest(self.signature, _signature(key, self.digest)):
+            if key.key_id == self.key_id and hmac.compare_digest(self.signature, _compute_signature(key, self.digest)):
                 return
         raise RevisionRefused("signature", Sentence("The settings are not signed with this cluster's key."))
 
     def to_dict(self) -> RevisionJson:
-        """Return the form that travels in sealed messages."""
+        """Return the revision as a dict, for messages to the peer."""
         return {
             "number": self.number,
             "parent": self.parent,
@@ -124,10 +124,10 @@ class RevisionState:
 
     :param applied: the revision in force.
     :param lineage: digests of its ancestors, newest first, at most :data:`MAX_LINEAGE`.
-    :param prepared: accepted, to be applied when its author says so.
+    :param prepared: the accepted revision that waits for its author's request to apply it.
     :param conflict: the revision that contradicts the one in force; shown until an operator chooses.
     :param peer_digest: digest of the revision that the peer has confirmed; empty if unknown.
-    :param there: that revision, if it differs from ours. The peer is reachable over its links.
+    :param there: the peer's revision, if it differs from ours. The peer is reachable over its links.
     """
 
     applied: Revision
@@ -200,7 +200,7 @@ class OfferVerdict(Enum):
 
 
 def offer(revision_state: RevisionState) -> Offer:
-    """Return the offer for the peer."""
+    """Return the revisions that this gateway sends to its peer for synchronisation."""
     return Offer(revision_state.applied, revision_state.lineage, revision_state.conflict)
 
 
@@ -263,7 +263,7 @@ def prepare(revision_state: RevisionState, revision: Revision) -> RevisionState:
 
 
 def apply(revision_state: RevisionState, digest: str) -> RevisionState:
-    """Put the prepared revision in force. Repeating it changes nothing.
+    """Apply the prepared revision. The call is idempotent.
 
     :raises RevisionRefused: it is not the one prepared (``unknown``).
     """
@@ -279,7 +279,7 @@ def apply(revision_state: RevisionState, digest: str) -> RevisionState:
 
 
 def abort(revision_state: RevisionState, digest: str) -> RevisionState:
-    """Drop the prepared revision, if it is this one."""
+    """Drop the prepared revision if it has the given digest."""
     if revision_state.prepared is not None and revision_state.prepared.digest == digest:
         return replace(revision_state, prepared=None)
     return revision_state
@@ -305,7 +305,7 @@ def confirmed(revision_state: RevisionState, digest: str) -> RevisionState:
 
 
 def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
-    """Bring this gateway's revisions together with the other's.
+    """Merge the peer's revisions into this gateway's. Return the new state and the outcome.
 
     :param leading: True if this gateway is the active one, False if the other is, None if that is not clear: then
         each keeps its own in force and both show the conflict.
@@ -315,18 +315,20 @@ def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None
         revision_state, peer_digest=peer_offer.applied.digest, there=None if same else peer_offer.applied
     )
     if same:
-        return replace(revision_state, conflict=_open_conflict(revision_state, peer_offer)), OfferVerdict.SAME
+        return replace(revision_state, conflict=_find_open_conflict(revision_state, peer_offer)), OfferVerdict.SAME
     if revision_state.applied.digest in peer_offer.lineage:
-        adopted = replace(_adopt(revision_state, peer_offer), conflict=revision_state.conflict)
-        return replace(adopted, conflict=_open_conflict(adopted, peer_offer)), OfferVerdict.ADOPTED
+        adopted = replace(_adopt_peer_revision(revision_state, peer_offer), conflict=revision_state.conflict)
+        return replace(adopted, conflict=_find_open_conflict(adopted, peer_offer)), OfferVerdict.ADOPTED
     if peer_offer.applied.digest in revision_state.lineage:
         return revision_state, OfferVerdict.AHEAD
     if leading is False:
-        return replace(_adopt(revision_state, peer_offer), conflict=revision_state.applied), OfferVerdict.YIELDED
+        return replace(
+            _adopt_peer_revision(revision_state, peer_offer), conflict=revision_state.applied
+        ), OfferVerdict.YIELDED
     return replace(revision_state, prepared=None, conflict=peer_offer.applied), OfferVerdict.KEPT
 
 
-def _adopt(revision_state: RevisionState, peer_offer: Offer) -> RevisionState:
+def _adopt_peer_revision(revision_state: RevisionState, peer_offer: Offer) -> RevisionState:
     return RevisionState(peer_offer.applied, peer_offer.lineage, peer_digest=revision_state.peer_digest)
 
 
@@ -334,7 +336,7 @@ def _find_by_digest(digest: str, *known: Revision | None) -> Revision | None:
     return next((revision for revision in known if revision is not None and revision.digest == digest), None)
 
 
-def _open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
+def _find_open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
     """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
 
     One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
@@ -344,8 +346,8 @@ def _open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision
     return max(unresolved, key=lambda revision: (revision.number, revision.digest), default=None)
 
 
-def chosen(revision_state: RevisionState, keep: str, node_id: str) -> Settings:
-    """Return the settings to keep.
+def choose_conflict_settings(revision_state: RevisionState, keep: str, node_id: str) -> Settings:
+    """Return the settings that the operator has chosen to resolve a conflict.
 
     :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for what was entered on the other.
     :raises RevisionRefused: there is no conflict (``conflict``).
@@ -360,12 +362,12 @@ def chosen(revision_state: RevisionState, keep: str, node_id: str) -> Settings:
 
 
 def conflict_is_mine(revision_state: RevisionState, node_id: str) -> bool:
-    """Whether ``mine`` means the conflicting revision. False if both revisions have the same author."""
+    """Whether the conflicting revision was entered on this gateway. False if both revisions have the same author."""
     return (
         revision_state.conflict is not None
         and revision_state.conflict.author == node_id != revision_state.applied.author
     )
 
 
-def _signature(key: Key, digest: str) -> bytes:
+def _compute_signature(key: Key, digest: str) -> bytes:
     return hmac.digest(key.secret, _SIGNING_LABEL + digest.encode(), "sha256")

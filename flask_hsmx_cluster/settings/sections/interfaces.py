@@ -13,25 +13,28 @@ from ...core.settings.addressing import (
     UNKNOWN_GATEWAY_REMEDY,
     NetworkIndex,
     address_fault,
-    address_finding,
+    build_address_finding,
 )
 from ...core.settings.interfaces import MAX_INTERFACES, NetworkInterface, configured_addresses
 from ...core.settings.model import Settings
 from ...core.values import Address, Interface
 from ...errors import Finding
-from ..ports import KnownPorts, own_addresses
+from ..ports import KnownPorts, parse_own_addresses
 
 _UNKNOWN = Sentence("an unknown gateway")
 
 
-def with_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
+def overlay_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
     """Return the ports that are known, with the own addresses that the settings are about to give them."""
     return {
-        node: _with_addresses(ports, configured_addresses(settings.interfaces, node)) for node, ports in known.items()
+        node: _overlay_port_addresses(ports, configured_addresses(settings.interfaces, node))
+        for node, ports in known.items()
     }
 
 
-def _with_addresses(ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]) -> dict[str, PortJson]:
+def _overlay_port_addresses(
+    ports: Mapping[str, PortJson], wanted: Mapping[str, tuple[Interface, ...]]
+) -> dict[str, PortJson]:
     return {
         name: {**port, "addresses": [*map(str, wanted[name]), *port.get("leased", ())]} if name in wanted else port
         for name, port in ports.items()
@@ -54,24 +57,24 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     ]
 
 
-def _entries(settings: Settings) -> Iterator[tuple[NetworkInterface, str, Interface, str]]:
-    """Yield each address with its port's entry, its gateway's id and its place in the settings."""
+def _list_own_addresses(settings: Settings) -> Iterator[tuple[NetworkInterface, str, Interface, str]]:
+    """Yield each own address with its interface entry, its node id and its field path."""
     for entry in settings.interfaces:
         for node, addresses in entry.addresses.items():
             for address in addresses:
-                yield entry, node, address, _field_path(entry.port, node)
+                yield entry, node, address, _build_field_path(entry.port, node)
 
 
-def _field_path(port: str, node: str) -> str:
+def _build_field_path(port: str, node: str) -> str:
     return f"interfaces.{port}.{node}"
 
 
-def _node_names(settings: Settings) -> dict[str, str]:
+def _map_node_names(settings: Settings) -> dict[str, str]:
     return {node.node_id: node.name for node in settings.nodes}
 
 
 def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _node_names(settings)
+    names = _map_node_names(settings)
     cables = {
         (node, end.port): link.kind
         for link in settings.links
@@ -91,7 +94,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
                 f"interfaces.{entry.port}.",
             )
         for node in entry.addresses:
-            where = _field_path(entry.port, node)
+            where = _build_field_path(entry.port, node)
             name = names.get(node, _UNKNOWN)
             if node not in names:
                 yield Finding(
@@ -132,21 +135,21 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
-    for _entry, _node, address, where in _entries(settings):
+    for _entry, _node, address, where in _list_own_addresses(settings):
         if fault := address_fault(address):
-            yield address_finding(address, fault, where)
+            yield build_address_finding(address, fault, where)
 
 
 def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    names = _node_names(settings)
+    names = _map_node_names(settings)
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
     shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
     places: dict[Address, list[tuple[str, str]]] = {}  # where each address is entered: gateway and port
-    for entry, node, address, _where in _entries(settings):
+    for entry, node, address, _where in _list_own_addresses(settings):
         places.setdefault(address.ip, []).append((node, entry.port))
     entered = {(node, entry.port) for entry in settings.interfaces for node in entry.addresses}
-    taken: dict[Address, tuple[str, str]] = {}  # the same for links, and for ports that are not in the section
+    taken: dict[Address, tuple[str, str]] = {}  # gateway and port of the addresses on links and on unconfigured ports
     for link in settings.links:
         for node, end in link.ends.items():
             if (node, end.port) not in entered:
@@ -154,9 +157,9 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
     for node, ports in known.items():
         for port in ports.values():
             if (node, port["name"]) not in entered:
-                for address in own_addresses(port):
+                for address in parse_own_addresses(port):
                     taken.setdefault(address.ip, (node, port["name"]))
-    for entry, node, address, where in _entries(settings):
+    for entry, node, address, where in _list_own_addresses(settings):
         ip = address.ip
         if ip in shared:
             yield Finding(
@@ -191,9 +194,9 @@ def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
     A mismatch with addresses that the cluster does not manage is only a warning.
     """
-    names = _node_names(settings)
+    names = _map_node_names(settings)
     for entry in (entry for entry in settings.interfaces if not entry.apart):
-        by_node = {node: _addresses_of(entry, node, known) for node in names}
+        by_node = {node: _get_node_addresses(entry, node, known) for node in names}
         for node in entry.addresses:
             others = [address for other in by_node if other != node for address in by_node[other]]
             for address in by_node.get(node, []):
@@ -208,16 +211,16 @@ def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
                             port=entry.port,
                         ),
                         Sentence("Correct one of the two addresses, or allow different subnets."),
-                        _field_path(entry.port, node),
+                        _build_field_path(entry.port, node),
                         blocking=len(entry.addresses) == len(names),
                     )
 
 
-def _addresses_of(entry: NetworkInterface, node: str, known: KnownPorts) -> list[Interface]:
+def _get_node_addresses(entry: NetworkInterface, node: str, known: KnownPorts) -> list[Interface]:
     if node in entry.addresses:
         return list(entry.addresses[node])
     port = known.get(node, {}).get(entry.port)
-    return own_addresses(port) if port else []
+    return parse_own_addresses(port) if port else []
 
 
 def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
@@ -225,11 +228,11 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     shared = [(vip.port, vip.address, Sentence("a virtual IP")) for vip in settings.virtual_ips]
     shared += [(network.port, network.address, Sentence("a guest network")) for network in settings.networks]
     nodes = {node for entry in settings.interfaces for node in entry.addresses}
-    indexes = {node: NetworkIndex([*shared, *_networks_of(node, settings, known)]) for node in nodes}
-    for entry, node, address, where in _entries(settings):
+    indexes = {node: NetworkIndex([*shared, *_list_node_networks(node, settings, known)]) for node in nodes}
+    for entry, node, address, where in _list_own_addresses(settings):
         if address_fault(address):
             continue
-        for port, other, whose in indexes[node].overlapping(entry.port, address):
+        for port, other, whose in indexes[node].find_overlapping(entry.port, address):
             if other.ip != address.ip:
                 yield Finding(
                     "subnet_overlap",
@@ -248,7 +251,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
                 break
 
 
-def _networks_of(node: str, settings: Settings, known: KnownPorts) -> Iterator[tuple[str, Interface, str]]:
+def _list_node_networks(node: str, settings: Settings, known: KnownPorts) -> Iterator[tuple[str, Interface, str]]:
     """Yield the networks of one gateway's links and own addresses, each with its port and what it is."""
     for link in settings.links:
         if node in link.ends:
@@ -257,5 +260,5 @@ def _networks_of(node: str, settings: Settings, known: KnownPorts) -> Iterator[t
         for other in entry.addresses.get(node, ()):
             yield entry.port, other, Sentence("a gateway's own address")
     for name, port in known.get(node, {}).items():
-        for other in own_addresses(port):
+        for other in parse_own_addresses(port):
             yield name, other, Sentence("a gateway's own address")

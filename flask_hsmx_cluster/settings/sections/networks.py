@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from ipaddress import ip_interface
 
 from ...core.i18n.sentence import Sentence
-from ...core.settings.addressing import PORT_NAME, NetworkIndex, address_fault, address_finding
+from ...core.settings.addressing import PORT_NAME, NetworkIndex, address_fault, build_address_finding
 from ...core.settings.model import MAX_SIZE, Settings, router_of, to_dict
 from ...core.settings.networks import (
     MAX_ADVERTISED,
@@ -25,14 +25,14 @@ from ...core.settings.networks import (
 )
 from ...core.values import Address, Interface
 from ...errors import Finding
-from ..ports import KnownPorts, own_addresses
+from ..ports import KnownPorts, parse_own_addresses
 
-#: Findings reported for each key.
+#: Maximum number of findings that are reported per finding key.
 MAX_REPORTED = 10
 
 _NO_OVERLAP = Sentence("Use networks that do not overlap.")
 #: Prefix length of a single host, by IP version.
-_HOST = {4: 32, 6: 128}
+_HOST_PREFIX_LENGTH = {4: 32, 6: 128}
 
 
 def check(settings: Settings, known: KnownPorts) -> list[Finding]:
@@ -42,10 +42,10 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """
     if not (settings.networks or settings.aliases or settings.routes):
         return []
-    return list(_first_few(_check_all(settings, known)))
+    return list(_limit_findings(_check_all(settings, known)))
 
 
-def entries(settings: Settings) -> list[tuple[str, Network | Alias]]:
+def list_networks_and_aliases(settings: Settings) -> list[tuple[str, Network | Alias]]:
     """Return networks and aliases, each with its place in the settings (``aliases.3``)."""
     return [
         *((f"networks.{at}", network) for at, network in enumerate(settings.networks)),
@@ -63,7 +63,7 @@ def _check_all(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     yield from _check_advertised(settings)
 
 
-def _first_few(findings: Iterator[Finding]) -> Iterator[Finding]:
+def _limit_findings(findings: Iterator[Finding]) -> Iterator[Finding]:
     counts: Counter[str] = Counter()
     for finding in findings:
         counts[finding.key] += 1
@@ -108,9 +108,9 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_entries(settings: Settings) -> Iterator[Finding]:
-    for where, entry in entries(settings):
+    for where, entry in list_networks_and_aliases(settings):
         if fault := address_fault(entry.address):
-            yield address_finding(entry.address, fault, f"{where}.address")
+            yield build_address_finding(entry.address, fault, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
             yield Finding(
                 "port_missing",
@@ -131,7 +131,7 @@ def _check_entries(settings: Settings) -> Iterator[Finding]:
                 Sentence("Shorten or correct it."),
                 f"{where}.{'name' if isinstance(entry, Network) else 'note'}",
             )
-        if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST[entry.address.version]:
+        if isinstance(entry, Network) and entry.address.network.prefixlen == _HOST_PREFIX_LENGTH[entry.address.version]:
             yield Finding(
                 "network_size",
                 Sentence("%(address)s is a single address, not a network.", address=entry.address),
@@ -145,7 +145,9 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = {node.node_id: node.name for node in settings.nodes}
     cables = {end.port: link.kind for link in settings.links if link.kind != "service" for end in link.ends.values()}
     first = {
-        entry.port: (where, entry) for where, entry in reversed(entries(settings)) if PORT_NAME.fullmatch(entry.port)
+        entry.port: (where, entry)
+        for where, entry in reversed(list_networks_and_aliases(settings))
+        if PORT_NAME.fullmatch(entry.port)
     }
     for port, (where, entry) in first.items():
         lacking = [names.get(node, Sentence("The other gateway")) for node, ports in known.items() if port not in ports]
@@ -182,11 +184,11 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
-    own |= {address.ip for ports in known.values() for port in ports.values() for address in own_addresses(port)}
+    own |= {address.ip for ports in known.values() for port in ports.values() for address in parse_own_addresses(port)}
     # An unreachable gateway is assumed to have its configured addresses.
     own |= {address.ip for entry in settings.interfaces for listed in entry.addresses.values() for address in listed}
     owners: dict[Address, str] = {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
-    for where, entry in entries(settings):
+    for where, entry in list_networks_and_aliases(settings):
         address = entry.address.ip
         if address in owners:
             yield Finding(
@@ -213,23 +215,23 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
 def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Refuse one network on two ports: packets would take the wrong port."""
     others: dict[tuple[str, Interface], str] = {
-        (end.port, _network_of(end.address)): Sentence("a link between the gateways")
+        (end.port, _get_network_address(end.address)): Sentence("a link between the gateways")
         for link in settings.links
         for end in link.ends.values()
     }
     for ports in known.values():
         for name, known_port in ports.items():
-            for address in own_addresses(known_port):
-                others.setdefault((name, _network_of(address)), Sentence("a gateway's own address"))
-    others |= {(vip.port, _network_of(vip.address)): Sentence("a virtual IP") for vip in settings.virtual_ips}
+            for address in parse_own_addresses(known_port):
+                others.setdefault((name, _get_network_address(address)), Sentence("a gateway's own address"))
+    others |= {(vip.port, _get_network_address(vip.address)): Sentence("a virtual IP") for vip in settings.virtual_ips}
     placed = NetworkIndex((port, network, whose) for (port, network), whose in others.items())
     checked: set[tuple[str, Interface]] = set()
-    for where, entry in entries(settings):
-        place = (entry.port, _network_of(entry.address))
+    for where, entry in list_networks_and_aliases(settings):
+        place = (entry.port, _get_network_address(entry.address))
         if place in checked or address_fault(entry.address):
             continue
         checked.add(place)
-        for port, network, whose in placed.overlapping(entry.port, entry.address):
+        for port, network, whose in placed.find_overlapping(entry.port, entry.address):
             yield Finding(
                 "subnet_overlap",
                 Sentence(
@@ -249,7 +251,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
             placed.add(*place, Sentence("a guest network"))
 
 
-def _network_of(address: Interface) -> Interface:
+def _get_network_address(address: Interface) -> Interface:
     """Return the network of an address as an interface, so that many addresses of one network count once."""
     return ip_interface(address.network)
 

@@ -16,7 +16,8 @@ from ...errors import Finding
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
 #: An address between the angle brackets of a mail header. It has no character that could end the header.
 MAILBOX = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]{1,64}@[A-Za-z0-9.-]{1,253}")
-#: A dot too many, or a dash at the edge of a part of the domain. Stored addresses may have one.
+#: Matches a typo in an e-mail address: an extra dot, or a dash at the edge of a domain label. Stored addresses may
+#: still have such typos.
 _TYPO = re.compile(r"^\.|\.\.|\.@|@[.-]|@.*(\.-|-\.|[.-]$)")
 FINGERPRINT = re.compile(r"[0-9a-f]{64}")
 _EXAMPLES = {
@@ -39,19 +40,19 @@ def check_new(settings: Settings, present: Settings) -> list[Finding]:
     stored = {text for target in present.notify for text in (target.address, target.sender, *target.recipients)}
     findings = []
     for at, target in enumerate(settings.notify):
-        if target.address not in stored and _is_mistyped(_host(target)):
-            findings.append(_server_finding(target, f"{KEY}.{at}.address"))
+        if target.address not in stored and _is_mistyped(_parse_host(target)):
+            findings.append(_build_server_finding(target, f"{KEY}.{at}.address"))
         if target.kind == "mail":
             mailboxes = {target.sender: "sender"} | dict.fromkeys(target.recipients, "recipients")
             findings += [
-                _mailbox_finding(address, key, f"{KEY}.{at}")
+                _build_mailbox_finding(address, key, f"{KEY}.{at}")
                 for address, key in mailboxes.items()
                 if address not in stored and MAILBOX.fullmatch(address) and _TYPO.search(address)
             ]
     return findings
 
 
-def check_peer(settings: Settings, name: str, protocol: int) -> list[Finding]:
+def check_peer_protocol(settings: Settings, name: str, protocol: int) -> list[Finding]:
     """Refuse URLs that would keep a peer with an older protocol out of the cluster."""
     return [
         Finding(
@@ -138,8 +139,8 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
             f"{where}.security",
         )
         return
-    if not _host(target):
-        yield _server_finding(target, f"{where}.address")
+    if not _parse_host(target):
+        yield _build_server_finding(target, f"{where}.address")
     if target.fingerprint and not FINGERPRINT.fullmatch(target.fingerprint):
         yield Finding(
             "fingerprint",
@@ -171,7 +172,7 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
 
 def _check_mail(where: str, target: Target) -> Iterator[Finding]:
     if not MAILBOX.fullmatch(target.sender):
-        yield _mailbox_finding(target.sender, "sender", where)
+        yield _build_mailbox_finding(target.sender, "sender", where)
     if not target.recipients:
         yield Finding(
             "recipients",
@@ -181,7 +182,7 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
     for recipient in target.recipients:
         if not MAILBOX.fullmatch(recipient):
-            yield _mailbox_finding(recipient, "recipients", where)
+            yield _build_mailbox_finding(recipient, "recipients", where)
     if target.user and target.security == "none":
         yield Finding(
             "security",
@@ -191,8 +192,8 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
 
 
-def _server_finding(target: Target, field: str) -> Finding:
-    if target.kind == "webhook":  # not quoted: it may hold a token, and findings get into events and logs
+def _build_server_finding(target: Target, field: str) -> Finding:
+    if target.kind == "webhook":  # the URL is not quoted: it may hold a token, and findings are logged
         remedy = Sentence(
             "Paste the whole URL, without spaces or a user name. After a #, only a format may follow: %(formats)s.",
             formats=", ".join(config.FORMATS),
@@ -204,7 +205,7 @@ def _server_finding(target: Target, field: str) -> Finding:
     return Finding("address", text, _EXAMPLES[target.kind], field)
 
 
-def _mailbox_finding(address: str, key: str, where: str) -> Finding:
+def _build_mailbox_finding(address: str, key: str, where: str) -> Finding:
     text = Sentence("%(sender)s is not a valid e-mail address.", sender=f"{address!r:.80}")
     if key == "sender":
         return Finding("sender", text, Sentence("For example gateway@example.com."), f"{where}.sender")
@@ -213,7 +214,10 @@ def _mailbox_finding(address: str, key: str, where: str) -> Finding:
 
 
 def _is_mistyped(host: str) -> bool:
-    """The resolver reads 192.0.2 as 192.0.0.2 and 010 as 8, and nobody would notice that with UDP."""
+    """Return whether a host is a mistyped IP address.
+
+    The resolver would silently read 192.0.2 as 192.0.0.2, and 010 as 8.
+    """
     if not re.fullmatch("[0-9.]+", host):
         return host.startswith(".") or ".." in host
     with suppress(ValueError):
@@ -222,7 +226,7 @@ def _is_mistyped(host: str) -> bool:
     return True
 
 
-def _host(target: Target) -> str:
+def _parse_host(target: Target) -> str:
     """Return the server's name or address; empty if the target's address is invalid."""
     with suppress(ValueError, KeyError):
         match target.kind:

@@ -31,7 +31,7 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
         for at, connection in enumerate(settings.pppoe)
         for finding in (
             *_check_connection(f"{KEY}.{at}", connection),
-            *_check_others(at, settings),
+            *_check_against_other_connections(at, settings),
             *_check_port(at, settings, known),
         )
     ]
@@ -97,7 +97,7 @@ def _check_connection(where: str, connection: Connection) -> Iterator[Finding]:
         )
 
 
-def _check_others(at: int, settings: Settings) -> Iterator[Finding]:
+def _check_against_other_connections(at: int, settings: Settings) -> Iterator[Finding]:
     connection = settings.pppoe[at]
     for other in settings.pppoe[:at]:
         if other.name == connection.name:

@@ -28,7 +28,7 @@ def ports(*firmwares: str, **more: Any) -> list[str]:
     return [f"{item.port}/{item.protocol}" for item in services(firmwares, **more)]
 
 
-# Which
+# Which ports and rules are needed
 
 
 def test_ports_match_the_manual_before_and_since_firmware_5_2_03() -> None:
@@ -91,7 +91,7 @@ def test_peers_of_returns_the_other_gateways_addresses() -> None:
     assert len(settings.links) <= MOST_PEERS
 
 
-# As text
+# Rules as text
 
 
 def all_rules() -> tuple[Rule, ...]:
@@ -108,17 +108,17 @@ def test_rules_are_rendered_for_nftables_and_iptables() -> None:
     assert "ip6tables -I INPUT -s fd00:98::2/128 -p tcp --dport 5432 " in iptables
 
 
-def test_own_table_closes_the_ports_that_only_the_peer_uses() -> None:
+def test_agents_table_closes_peer_only_ports_to_other_sources() -> None:
     result = firewall_rules.own_table(services(["5.2.02", "5.2.03"], connections=True), [SYNC.address, BACKUP.address])
     assert "tcp dport { 873, 5432 } drop" in result
     assert "udp dport { 5555 } drop" in result
-    for guests in ("80", " 22", "3780"):  # the portal, administrators, and what has a table of its own
+    for guests in ("80", " 22", "3780"):  # the portal, ssh, and conntrackd, which has its own table
         assert guests not in result
     assert "ip saddr { 10.99.0.2 } accept" in result
     assert "ip6 saddr { fd00:98::2 } accept" in result
 
 
-# Does anything let in more?
+# Findings about rules that allow too much
 
 
 def findings_for(*allowed: check.Allowed) -> list[tuple[str, str]]:
@@ -134,7 +134,7 @@ def test_single_source_addresses_cause_no_finding() -> None:
     assert findings_for(host(source="10.99.0.2"), host(source="10.99.0.2/32"), host(source="fd00::2")) == []
 
 
-def test_a_range_and_a_missing_source_are_warned_about() -> None:
+def test_rule_with_a_source_range_or_no_source_gives_a_warning() -> None:
     ((key, text),) = findings_for(host(source="10.99.0.0/24", note="copy"))
     assert key == "firewall_range"
     assert "5432/tcp (database)" in text
@@ -165,12 +165,12 @@ def test_rules_for_other_clients_or_ports_are_ignored() -> None:
         {"protocol": "tcp", "port": 22, "source": "everybody"},
     ],
 )
-def test_a_rule_of_the_host_that_cannot_be_read_is_named(rule: Any) -> None:
+def test_malformed_host_rule_is_named_in_the_error(rule: Any) -> None:
     with pytest.raises(ConfigError, match="Rule 2"):
         check.stated([{"protocol": "tcp", "port": 22}, rule])
 
 
-# What the kernel has. These need one, in a network namespace of their own.
+# The kernel's rules. These tests run nft in their own network namespace.
 
 
 needs_a_kernel = pytest.mark.skipif(
@@ -200,7 +200,7 @@ def input_chain(*lines: str, policy: str = "drop", before: str = "") -> str:
 
 
 @needs_a_kernel
-def test_all_texts_are_understood_by_nft(nft: Callable[[str], Any]) -> None:
+def test_nft_accepts_all_generated_rulesets(nft: Callable[[str], Any]) -> None:
     base = input_chain('iifname "lo" accept', "ct state established,related accept")
     listing = nft(base + firewall_rules.nftables(all_rules()))
     result = check.allowed(listing)

@@ -7,16 +7,16 @@ import pytest
 from flask_hsmx_cluster.firewall.dnsmasq import read_options
 from flask_hsmx_cluster.firewall.named_ports import (
     find_broken_references,
-    iptables_references,
-    nftables_references,
-    routing_references,
-    socket_references,
+    parse_iptables_references,
+    parse_nftables_references,
+    parse_routing_references,
+    parse_socket_references,
 )
 
 FROM_LAN = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": "lan0"}}
 
 
-def places(references) -> list[str]:
+def list_broken_places(references) -> list[str]:
     return [reference.place for reference in find_broken_references(list(references), "lan0", "vm-lan0")]
 
 
@@ -31,14 +31,14 @@ def places(references) -> list[str]:
         ("inet", "hsmx_conntrack", "drop", "accept", False),
     ],
 )
-def test_only_a_rule_with_an_effect_matters(family, table, policy, statement, matters) -> None:
+def test_only_rules_that_affect_packets_are_reported(family, table, policy, statement, matters) -> None:
     where = {"family": family, "table": table}
     chain = {"chain": {**where, "name": "in", "policy": policy}}
     rule = {"rule": {**where, "chain": "in", "expr": [FROM_LAN, {statement: None}]}}
-    assert bool(places(nftables_references({"nftables": [{"metainfo": {}}, chain, rule]}))) == matters
+    assert bool(list_broken_places(parse_nftables_references({"nftables": [{"metainfo": {}}, chain, rule]}))) == matters
 
 
-def test_iptables_rules_without_a_counterpart_are_found() -> None:
+def test_iptables_rules_without_a_macvlan_counterpart_are_found() -> None:
     listing = """*filter
 :FORWARD DROP [0:0]
 -A INPUT -i lan0 -j ACCEPT
@@ -46,12 +46,12 @@ def test_iptables_rules_without_a_counterpart_are_found() -> None:
 -A OUTPUT -o lan0 -j LOG
 -A FORWARD -i lan+ -o wan0 -m comment --comment "guests' way" -j ACCEPT
 COMMIT"""
-    assert places(iptables_references(listing, "iptables", 4)) == ["iptables -S FORWARD"]
+    assert list_broken_places(parse_iptables_references(listing, "iptables", 4)) == ["iptables -S FORWARD"]
 
 
 def test_the_firmwares_routing_rules_are_found() -> None:
-    assert places(routing_references("100:\tfrom all iif lan0 lookup 7\n", 4)) == ["ip -4 rule"]
-    assert places(routing_references("1:\tfrom all fwmark 0x48534d58 iif lan0 blackhole\n", 4)) == []
+    assert list_broken_places(parse_routing_references("100:\tfrom all iif lan0 lookup 7\n", 4)) == ["ip -4 rule"]
+    assert list_broken_places(parse_routing_references("1:\tfrom all fwmark 0x48534d58 iif lan0 blackhole\n", 4)) == []
 
 
 def test_servers_on_all_addresses_of_the_port_are_found() -> None:
@@ -59,7 +59,7 @@ def test_servers_on_all_addresses_of_the_port_are_found() -> None:
 udp UNCONN 0 0 0.0.0.0%lan0:68 0.0.0.0:*
 udp UNCONN 0 0 10.0.0.2%lan0:7777 0.0.0.0:*
 tcp LISTEN 0 5 0.0.0.0:80 0.0.0.0:*"""
-    assert places(socket_references(listing)) == ["ss -lnp --udp sport 67"]
+    assert list_broken_places(parse_socket_references(listing)) == ["ss -lnp --udp sport 67"]
 
 
 def test_dnsmasq_options_come_from_the_command_line_and_included_files(tmp_path: Path) -> None:

@@ -29,7 +29,7 @@ OTHER = ip_address("10.8.0.2")
 
 
 class Kernel:
-    """Holds one table."""
+    """A fake nftables that holds one table."""
 
     def __init__(self) -> None:
         self.body = ""
@@ -95,7 +95,7 @@ def test_leftover_table_is_removed_when_disabled(kernel: Kernel) -> None:
     assert kernel.body == ""
 
 
-def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kernel: Kernel) -> None:
+def test_nft_failure_raises_an_alarm_and_is_retried(table: NftTable, kernel: Kernel) -> None:
     kernel.refuses = "nft is not installed."
     assert table.apply(SERVICES, [PEER]) == "waits: nft is not installed."
     assert not table.is_applied
@@ -122,7 +122,7 @@ def test_expected_probe_addresses_are_admitted_temporarily(
     assert "{ 10.9.0.2 }" in kernel.body
 
 
-def test_expected_addresses_are_bounded(table: NftTable, kernel: Kernel) -> None:
+def test_number_of_admitted_probe_addresses_is_limited(table: NftTable, kernel: Kernel) -> None:
     for number in range(200):
         table.expect([f"10.7.{number}.{host}" for host in range(200)])
     table.apply(SERVICES, [PEER])
@@ -134,7 +134,7 @@ def test_expected_addresses_are_bounded(table: NftTable, kernel: Kernel) -> None
 
 @pytest.fixture
 def kernels(world: World) -> dict[str, Kernel]:
-    """Let both gateways keep a table, and form the cluster anew."""
+    """Enable the firewall table on both gateways, and form the cluster again."""
     kernels = {}
     for name, gateway in world.gateways.items():
         firewall = gateway.agent.get(FirewallManager)
@@ -144,7 +144,7 @@ def kernels(world: World) -> dict[str, Kernel]:
     return kernels
 
 
-def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, kernels: dict[str, Kernel]) -> None:
+def test_gateways_admit_each_other_until_they_leave_the_cluster(world: World, kernels: dict[str, Kernel]) -> None:
     assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body
     assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
@@ -153,7 +153,7 @@ def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, 
     assert kernels["A"].body == ""
 
 
-def test_new_addresses_are_let_in_before_they_are_tried(
+def test_new_link_addresses_are_admitted_before_they_are_probed(
     world: World, kernels: dict[str, Kernel], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probes: list[tuple[str, bool, bool]] = []
@@ -174,7 +174,7 @@ def test_new_addresses_are_let_in_before_they_are_tried(
     assert "10.7.0.1" in kernels["B"].body
 
 
-# Rules and trials, as the agent tells them
+# Rules and port probes, as the agent reports them
 
 
 def test_firewall_request_returns_the_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,20 +228,20 @@ def test_closed_port_is_reported_with_its_direction(connected: World, monkeypatc
     assert checked["firewall"]
 
 
-def test_refused_ssh_port_is_no_finding_without_declared_files(
+def test_closed_ssh_port_is_not_reported_if_no_files_are_synchronised(
     connected: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(port_probes, "reachable", lambda route, port: port_probes.REFUSED if port == 22 else "")
     assert finding_texts(connected) == []
 
 
-def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(connected: World) -> None:
+def test_missing_heartbeats_are_reported_with_their_direction(connected: World) -> None:
     connected.b.heartbeat.path_states["backup"] = "down"
     (finding,) = finding_texts(connected)
     assert finding.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
 
 
-def test_without_the_other_gateway_one_direction_is_tried(connected: World) -> None:
+def test_only_one_direction_is_probed_if_the_peer_does_not_answer(connected: World) -> None:
     connected.cut = True
     (finding,) = finding_texts(connected)
     assert finding.startswith("B could not be asked to test the TCP ports of A")
@@ -259,7 +259,7 @@ def test_without_the_other_gateway_one_direction_is_tried(connected: World) -> N
         [{"use": "shell", "protocol": "tcp", "port": 22}],
     ],
 )
-def test_ports_that_cannot_be_read_are_not_tried(report: Any) -> None:
+def test_malformed_ports_in_a_probe_request_are_not_probed(report: Any) -> None:
     with pytest.raises(RequestRefused):
         ProbePorts.from_json({"services": report})
 

@@ -28,7 +28,7 @@ from flask_hsmx_cluster.errors import PeerUnavailable
 from flask_hsmx_cluster.settings import checks, interface_edit, rules
 from flask_hsmx_cluster.settings.address_conflicts import check_own_addresses
 from flask_hsmx_cluster.settings.interface_edit import Row
-from flask_hsmx_cluster.settings.ports import own_addresses
+from flask_hsmx_cluster.settings.ports import parse_own_addresses
 from flask_hsmx_cluster.settings.sections import interfaces as interfaces_rules
 from tests.unit.gateways import World, in_memory, port, without_real_links
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
@@ -38,12 +38,12 @@ WAN = {A: ("203.0.113.2/29", "2001:db8:9::2/64"), B: ("203.0.113.3/29", "2001:db
 WITH_WAN = {node: [*ports, port("wan0", "", *WAN[node])] for node, ports in PORTS.items()}
 
 
-def own(name: str, a: str = "", b: str = "", apart: bool = False) -> NetworkInterface:
+def build_interface(name: str, a: str = "", b: str = "", apart: bool = False) -> NetworkInterface:
     by_node = {node: tuple(ip_interface(item) for item in text.split()) for node, text in ((A, a), (B, b)) if text}
     return NetworkInterface(name, by_node, apart)
 
 
-def settings_with(*interfaces: NetworkInterface, **more: Any) -> Settings:
+def build_settings(*interfaces: NetworkInterface, **more: Any) -> Settings:
     return replace(GOOD, interfaces=interfaces, **more)
 
 
@@ -54,10 +54,13 @@ def finding_keys(settings: Settings, ports: Any = WITH_WAN, blocking: bool = Tru
     return {finding.field: finding.key for finding in first}
 
 
-# The form
+# JSON form
 
 
-BOTH = settings_with(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]), apart=True), own("wan1", b="198.51.100.7/30"))
+BOTH = build_settings(
+    build_interface("wan0", " ".join(WAN[A]), " ".join(WAN[B]), apart=True),
+    build_interface("wan1", b="198.51.100.7/30"),
+)
 
 
 def test_interfaces_survive_a_json_round_trip() -> None:
@@ -103,12 +106,12 @@ def test_node_store_keeps_interfaces_and_upgrades_an_older_schema(tmp_path: Path
     store.close()
 
 
-# The rules
+# Validation
 
 
 def test_alias_must_not_be_an_absent_peers_own_address() -> None:
-    settings = settings_with(
-        own("lan0", b="10.0.0.2/24 10.0.0.7/24"), aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),)
+    settings = build_settings(
+        build_interface("lan0", b="10.0.0.2/24 10.0.0.7/24"), aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),)
     )
     findings = rules.check(settings, {A: PORTS[A]})
     assert {"aliases.0.address": "is_own"}.items() <= {
@@ -119,71 +122,83 @@ def test_alias_must_not_be_an_absent_peers_own_address() -> None:
 @pytest.mark.parametrize(
     ("settings", "fields"),
     [
-        (settings_with(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
-        (settings_with(own("wan0", b="203.0.113.4/29")), {}),
-        # the same address on both, or twice on one
+        (build_settings(build_interface("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
+        (build_settings(build_interface("wan0", b="203.0.113.4/29")), {}),
+        # the same address on both gateways, or twice on one gateway
         (
-            settings_with(own("wan0", "203.0.113.2/29", "203.0.113.2/29")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.2/29")),
             {f"interfaces.wan0.{A}": "duplicate", f"interfaces.wan0.{B}": "duplicate"},
         ),
-        (settings_with(own("wan0", b="203.0.113.3/29 203.0.113.3/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-        (settings_with(own("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-        (settings_with(own("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
+        (
+            build_settings(build_interface("wan0", b="203.0.113.3/29 203.0.113.3/29")),
+            {f"interfaces.wan0.{B}": "duplicate"},
+        ),
+        (build_settings(build_interface("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
+        (build_settings(build_interface("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
         # shared addresses
         (
-            settings_with(
-                own("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
+            build_settings(
+                build_interface("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
                 aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),),
             ),
             {f"interfaces.lan0.{B}": "is_shared", "aliases.0.address": "is_own"},
         ),
-        # one subnet, or ticked
+        # both gateways must be in one subnet, unless ``apart`` is set
         (
-            settings_with(own("wan0", "203.0.113.2/29", "203.0.113.9/29")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.9/29")),
             {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
         ),
-        (settings_with(own("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
+        (build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
         (
-            settings_with(own("wan0", "203.0.113.2/29", "203.0.113.3/28")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/28")),
             {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
         ),
-        (settings_with(own("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
-        # no host's address
-        (settings_with(own("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (settings_with(own("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (settings_with(own("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (settings_with(own("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (settings_with(own("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (settings_with(own("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
+        # addresses that are not valid for a host
+        (build_settings(build_interface("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
         # no overlap with another port
-        (settings_with(own("wan0", b="10.0.0.9/16", apart=True)), {f"interfaces.wan0.{B}": "subnet_overlap"}),
         (
-            settings_with(own("wan0", b="203.0.113.3/29"), own("wan1", b="203.0.113.5/30", apart=True)),
+            build_settings(build_interface("wan0", b="10.0.0.9/16", apart=True)),
+            {f"interfaces.wan0.{B}": "subnet_overlap"},
+        ),
+        (
+            build_settings(
+                build_interface("wan0", b="203.0.113.3/29"), build_interface("wan1", b="203.0.113.5/30", apart=True)
+            ),
             {f"interfaces.wan0.{B}": "subnet_overlap", f"interfaces.wan1.{B}": "port_missing"},
         ),
         (
-            settings_with(
-                own("wan0", b="10.20.0.9/24", apart=True), networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),)
+            build_settings(
+                build_interface("wan0", b="10.20.0.9/24", apart=True),
+                networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),),
             ),
             {f"interfaces.wan0.{B}": "subnet_overlap", "networks.0.address": "subnet_overlap"},
         ),
-        # ports
-        (settings_with(own("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
+        # unsuitable ports and unknown gateways
+        (build_settings(build_interface("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
         (
-            settings_with(own("wan9", "192.0.2.1/30", "192.0.2.2/30")),
+            build_settings(build_interface("wan9", "192.0.2.1/30", "192.0.2.2/30")),
             {f"interfaces.wan9.{A}": "port_missing", f"interfaces.wan9.{B}": "port_missing"},
         ),
-        (settings_with(own("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
+        (build_settings(build_interface("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
         (
-            settings_with(own("wan0", b="203.0.113.3/29"), own("wan0", "203.0.113.2/29")),
+            build_settings(build_interface("wan0", b="203.0.113.3/29"), build_interface("wan0", "203.0.113.2/29")),
             {"interfaces.wan0.": "duplicate"},
         ),
         (
-            settings_with(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
+            build_settings(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
             {f"interfaces.wan0.{'cc' * 16}": "interface_node"},
         ),
-        # what depends on them
-        (settings_with(own("lan0", b="10.0.0.3/24 2001:db8::2/64")), {f"links.service.{B}.address": "address_missing"}),
+        # settings that depend on the own addresses
+        (
+            build_settings(build_interface("lan0", b="10.0.0.3/24 2001:db8::2/64")),
+            {f"links.service.{B}.address": "address_missing"},
+        ),
     ],
 )
 def test_own_addresses_are_validated(settings: Settings, fields: dict[str, str]) -> None:
@@ -195,72 +210,77 @@ def test_rules_parse_each_port_a_bounded_number_of_times(monkeypatch: pytest.Mon
 
     def counting(port_json: Any) -> Any:
         read.append(port_json.get("name", ""))
-        return own_addresses(port_json)
+        return parse_own_addresses(port_json)
 
-    monkeypatch.setattr(interfaces_rules, "own_addresses", counting)
-    many = [own(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
+    monkeypatch.setattr(interfaces_rules, "parse_own_addresses", counting)
+    many = [build_interface(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
     x0 = {"name": "x0", "addresses": ["100.64.7.9/32"]}
     ports = {"x0": x0, **{entry.port: {"name": entry.port, "addresses": []} for entry in many}}
-    result = interfaces_rules.check(settings_with(*many), {A: ports, B: ports})
+    result = interfaces_rules.check(build_settings(*many), {A: ports, B: ports})
     assert {finding.field for finding in result} == {f"interfaces.wan7.{node}" for node in (A, B)}
     assert read.count("x0") <= 4
 
 
 def test_addresses_are_accepted_for_a_gateway_with_unknown_ports() -> None:
-    assert finding_keys(settings_with(own("wan0", "203.0.113.2/29", "203.0.113.3/29")), {A: WITH_WAN[A]}) == {}
+    assert (
+        finding_keys(build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/29")), {A: WITH_WAN[A]})
+        == {}
+    )
 
 
 def test_subnet_that_differs_from_the_peers_current_one_is_reported() -> None:
-    assert finding_keys(settings_with(own("wan0", b="198.51.100.3/29")), blocking=False) == {
+    assert finding_keys(build_settings(build_interface("wan0", b="198.51.100.3/29")), blocking=False) == {
         f"interfaces.wan0.{B}": "apart"
     }
 
 
-# The section
+# The interfaces section of the settings page
 
 
-def test_rows_list_ports_with_static_addresses_except_links() -> None:
+def test_interface_table_lists_ports_with_static_addresses_except_link_ports() -> None:
     ports = [
         *WITH_WAN[A],
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
         port("free0", ""),
         {**port("ppp0", "", "192.0.2.9/32"), "kind": "ppp"},
     ]
-    settings = to_dict(settings_with(own("wan0", b="203.0.113.4/29"), own("gone0", "192.0.2.1/30")))
-    assert interface_edit.rows(settings, A, ports) == [
+    settings = to_dict(
+        build_settings(build_interface("wan0", b="203.0.113.4/29"), build_interface("gone0", "192.0.2.1/30"))
+    )
+    assert interface_edit.build_rows(settings, A, ports) == [
         Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False),
         Row("wan0", WAN[A], ("203.0.113.4/29",), False, True),
         Row("gone0", ("192.0.2.1/30",), (), False, True),
     ]
-    assert interface_edit.leased_ports(ports) == ["wan1"]
+    assert interface_edit.list_dynamic_ports(ports) == ["wan1"]
 
 
 def test_port_with_too_many_addresses_keeps_them_all() -> None:
     many = [f"203.0.113.{at}/24" for at in range(1, MAX_ADDRESSES + 2)]
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
-    table = interface_edit.rows(to_dict(GOOD), A, ports)
+    table = interface_edit.build_rows(to_dict(GOOD), A, ports)
     assert [row.port for row in table] == ["wan1"]
-    assert interface_edit.crowded_ports(ports) == ["wan0"]
-    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
+    assert interface_edit.list_ports_over_address_limit(ports) == ["wan0"]
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0", "wan1"], ports)
     assert list(result.addresses) == ["wan1"]
     assert result.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
-    settings = to_dict(settings_with(own("wan0", b=many[0])))
-    (row,) = interface_edit.rows(settings, A, ports[:1])
+    settings = to_dict(build_settings(build_interface("wan0", b=many[0])))
+    (row,) = interface_edit.build_rows(settings, A, ports[:1])
     assert row.mine == ()
-    assert interface_edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
+    assert interface_edit.build_entries(settings, A, B, [row], ports) == settings["interfaces"]
 
 
 def test_unchanged_row_creates_no_settings_entry() -> None:
-    settings = to_dict(settings_with(own("gone0", "192.0.2.1/30")))
+    settings = to_dict(build_settings(build_interface("gone0", "192.0.2.1/30")))
     ports = WITH_WAN[A]
     lan = Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False)
     wan = Row("wan0", WAN[A], ("203.0.113.3/29",), False, False)
     kept = {"port": "gone0", "addresses": {A: ["192.0.2.1/30"]}, "apart": False}
     typed = {"port": "wan0", "addresses": {A: list(WAN[A]), B: ["203.0.113.3/29"]}, "apart": False}
-    assert interface_edit.entries(settings, A, B, [lan, wan], ports) == [kept, typed]
+    assert interface_edit.build_entries(settings, A, B, [lan, wan], ports) == [kept, typed]
     settings["interfaces"] = [kept, typed]
     emptied = [Row("wan0", (), (), False, True)]
-    assert interface_edit.entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
+    assert interface_edit.build_entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
 
 
 def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
@@ -273,7 +293,7 @@ def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
         port("free7", ""),
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
     ]
-    result = interface_edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
+    result = interface_edit.match_peer_addresses(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
     assert result.addresses == {"wan0": ("203.0.113.3/29",)}
     assert list(result.unmatched) == [
         "lan0 has no address on the other gateway.",
@@ -284,27 +304,27 @@ def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
     ]
 
 
-def test_hostile_port_names_are_not_fetched_and_are_truncated() -> None:
+def test_invalid_peer_port_names_are_skipped_and_truncated_in_messages() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
-    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], theirs)
     assert result.addresses == {}
     assert result.unmatched[0] == "wan0 is only on this gateway."
     assert all(len(text) < 120 and text.isprintable() for text in result.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
-    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], many)
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], many)
     assert result.addresses == {}
     assert len(result.unmatched) == 21
     assert result.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
-    result = interface_edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], twice)
     assert result.addresses == {}
     assert "several times" in result.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
 def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
-    result = interface_edit.fetched(
+    result = interface_edit.match_peer_addresses(
         to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names]
     )
     assert set(result.addresses) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
@@ -315,15 +335,15 @@ def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
 )
 def test_fetch_ignores_malformed_addresses(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
-        interface_edit.addresses(text)
-    assert interface_edit.addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
+        interface_edit.parse_addresses(text)
+    assert interface_edit.parse_addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
 
 
-def test_read_back_reports_the_addresses_in_both_kernels() -> None:
-    settings = to_dict(settings_with(own("wan0", "203.0.113.2/29", "203.0.113.4/29")))
+def test_address_comparison_reports_the_current_addresses_of_both_gateways() -> None:
+    settings = to_dict(build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.4/29")))
 
     def result(peer_ports: Any) -> list[tuple[str, bool, str]]:
-        back = interface_edit.read_back(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
+        back = interface_edit.read_back_addresses(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
         return [(result.gateway, result.ok, result.text) for result in back]
 
     here = ("A", True, "has 203.0.113.2/29")
@@ -374,8 +394,8 @@ def test_either_gateway_can_set_the_peers_addresses(world: World) -> None:
     assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]], (
         "one gateway's is never copied onto the other"
     )
-    assert "own_addresses" in world.a.event_kinds()
-    assert world.b.event_kinds().count("own_addresses") == 1
+    assert "parse_own_addresses" in world.a.event_kinds()
+    assert world.b.event_kinds().count("parse_own_addresses") == 1
 
 
 def test_malformed_address_of_the_peer_blocks_no_change(world: World) -> None:
@@ -383,10 +403,10 @@ def test_malformed_address_of_the_peer_blocks_no_change(world: World) -> None:
     assert propose(world, "A", wan(world, a="203.0.113.5/29"))["delivered"]
 
 
-def test_shared_addresses_are_reapplied_when_an_own_address_in_their_subnet_goes(
+def test_shared_addresses_are_reapplied_when_an_own_address_in_their_subnet_is_removed(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A shared address is a host's as long as the port has an own one in its network, which has the route."""
+    """A shared address has a host prefix as long as an own address in the same subnet provides the route."""
     heartbeat = world.a.heartbeat
     probed = []
     apply = heartbeat.apply
@@ -405,10 +425,8 @@ def test_shared_addresses_are_reapplied_when_an_own_address_in_their_subnet_goes
         assert probed[-1] == name.split()
 
 
-def test_an_own_address_and_the_link_that_ends_on_it_change_together(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The new address is not there to be tried before."""
+def test_own_address_and_its_link_can_be_changed_in_one_revision(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new address does not exist before the change, so the link cannot be probed in advance."""
 
     def reachable(route: Any, _port: int) -> str:
         own = [address for gateway in world.a.heartbeat.own_ports for address in gateway["addresses"]]
@@ -484,7 +502,7 @@ def test_absent_peer_gets_its_addresses_when_it_returns(world: World) -> None:
 
 
 @pytest.mark.parametrize("steps", [1, 2])
-def test_address_of_an_absent_peer_is_refused(world: World, steps: int) -> None:
+def test_address_that_belongs_to_an_absent_peer_is_refused(world: World, steps: int) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     before = wan_addresses(world)
     world.cut = True
@@ -502,7 +520,7 @@ def test_address_of_an_absent_peer_is_refused(world: World, steps: int) -> None:
 
 def test_conflict_check_ignores_malformed_peer_addresses() -> None:
     ports = {B: [port("wan0", "02:00:00:00:09:02", "junk", "203.0.113.4/29")]}
-    wanted = settings_with(own("wan0", "203.0.113.5/29 203.0.113.4/29"))
+    wanted = build_settings(build_interface("wan0", "203.0.113.5/29 203.0.113.4/29"))
     findings = list(check_own_addresses(wanted, GOOD, GOOD, ports, lambda *_: []))
     assert [finding.text for finding in findings] == ["B still has 203.0.113.4 on wan0."]
 
@@ -532,12 +550,12 @@ def test_leaving_gateway_keeps_its_addresses_and_the_peer_forgets_them(world: Wo
     assert json.loads(Path(world.b.config.state_dir, FILE).read_text())["in_cluster"] is False
 
 
-@pytest.mark.parametrize("how", ["a crash amid leaving", "a copied disk"])
-def test_address_file_says_when_the_gateway_is_in_no_cluster(world: World, how: str) -> None:
-    """The firmware may set what it states at each boot: on a copy it would be the other machine's."""
+@pytest.mark.parametrize("cause", ["a crash amid leaving", "a copied disk"])
+def test_address_file_says_when_the_gateway_is_in_no_cluster(world: World, cause: str) -> None:
+    """The firmware may apply the file at each boot. On a cloned machine it would set the original's addresses."""
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     before = wan_addresses(world)
-    if how == "a copied disk":
+    if cause == "a copied disk":
         world.b.agent.cluster.foreign = True
     else:
         world.b.store.forget_cluster()
@@ -549,7 +567,7 @@ def test_address_file_says_when_the_gateway_is_in_no_cluster(world: World, how: 
 def test_restarted_agent_sets_the_own_addresses_again(world: World) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     heartbeat = world.b.heartbeat
-    heartbeat.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # what the host's own configuration says
+    heartbeat.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # the address from the host's own configuration
     world.b.store.close()
     world.start("B", heartbeat)
     assert wan_addresses(world)[1] == ["203.0.113.4/29"]

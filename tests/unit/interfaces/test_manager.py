@@ -8,7 +8,7 @@ from flask_hsmx_cluster.interfaces.other_managers import OtherManager
 from tests.unit.gateways import settings_of_one
 
 
-def test_an_alarm_keeps_its_age_and_ends_with_its_cause(monkeypatch) -> None:
+def test_alarm_keeps_its_start_time_and_clears_when_its_cause_is_gone(monkeypatch) -> None:
     managers = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
     monkeypatch.setattr(manager, "managers_of", lambda _settings: managers)
     settings = from_dict(settings_of_one())

@@ -26,7 +26,7 @@ ADDRESSES = ["10.0.0.100", "fd00::100"]
 _DEV = "Inter-| Receive\n face |bytes\n    lo: 1 2\n  lan0: 3 4\n  lan1: 5 6\n"
 
 
-def tree(root: Path, **files: str) -> Path:
+def write_files(root: Path, **files: str) -> Path:
     """Make files; ``__`` in a name stands for a slash."""
     for name, text in {"proc__1__net__dev": _DEV, **files}.items():
         path = root / name.replace("__", "/")
@@ -36,7 +36,7 @@ def tree(root: Path, **files: str) -> Path:
 
 
 def networkd(root: Path, network: str, state: str = "configured") -> Path:
-    return tree(
+    return write_files(
         root,
         **{
             "proc__77__comm": "systemd-network\n",
@@ -48,8 +48,8 @@ def networkd(root: Path, network: str, state: str = "configured") -> Path:
     )
 
 
-def test_no_manager_is_found_on_a_bare_system(tmp_path: Path) -> None:
-    assert find_managers(PORTS, ADDRESSES, tree(tmp_path)) == []
+def test_no_network_manager_is_found_on_a_bare_system(tmp_path: Path) -> None:
+    assert find_managers(PORTS, ADDRESSES, write_files(tmp_path)) == []
     assert find_managers(PORTS, ADDRESSES, tmp_path / "nowhere") == []
 
 
@@ -64,11 +64,11 @@ def test_networkd_removes_foreign_addresses_unless_told_to_keep_them(tmp_path: P
 
 def test_last_networkd_drop_in_wins(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\nKeepConfiguration=no\n")
-    tree(root, **{"run__systemd__network__20-lan.network.d__50.conf": "[Network]\nKeepConfiguration=yes\n"})
+    write_files(root, **{"run__systemd__network__20-lan.network.d__50.conf": "[Network]\nKeepConfiguration=yes\n"})
     assert find_managers(PORTS, ADDRESSES, root)[0].removes == ()
-    tree(root, **{"etc__systemd__network__20-lan.network.d__60.conf": "[Network]\nKeepConfiguration=no\n"})
+    write_files(root, **{"etc__systemd__network__20-lan.network.d__60.conf": "[Network]\nKeepConfiguration=no\n"})
     assert find_managers(PORTS, ADDRESSES, root)[0].removes == ("lan0",)
-    tree(root, **{"etc__systemd__networkd.conf.d__cluster.conf": "[Network]\nManageForeignRoutes=no\n"})
+    write_files(root, **{"etc__systemd__networkd.conf.d__cluster.conf": "[Network]\nManageForeignRoutes=no\n"})
     assert not find_managers(PORTS, ADDRESSES, root)[0].removes_routes
 
 
@@ -82,7 +82,7 @@ def test_state_files_of_a_stopped_daemon_are_ignored(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     (root / "proc/77/comm").write_text("cat\n")
     assert find_managers(PORTS, ADDRESSES, root) == []
-    tree(root, **{"sys__fs__cgroup__system.slice__systemd-networkd.service__cgroup.procs": "77\n"})
+    write_files(root, **{"sys__fs__cgroup__system.slice__systemd-networkd.service__cgroup.procs": "77\n"})
     assert find_managers(PORTS, ADDRESSES, root)[0].managed == ("lan0",), "/proc may hide it"
 
 
@@ -93,7 +93,7 @@ def test_ports_in_another_network_namespace_are_not_reported(tmp_path: Path) -> 
 
 
 def test_ports_managed_by_network_manager_are_reported(tmp_path: Path) -> None:
-    root = tree(
+    root = write_files(
         tmp_path,
         **{
             "proc__9__comm": "NetworkManager\n",
@@ -124,14 +124,14 @@ def test_link_address_that_depends_on_the_carrier_is_reported(tmp_path: Path) ->
 
 def test_link_that_network_manager_drops_without_a_carrier_is_reported(tmp_path: Path) -> None:
     managed = "[device]\nmanaged=true\n"
-    root = tree(tmp_path, proc__9__comm="NetworkManager\n", run__NetworkManager__devices__3=managed)
+    root = write_files(tmp_path, proc__9__comm="NetworkManager\n", run__NetworkManager__devices__3=managed)
     assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ("lan0",)
-    tree(root, **{"etc__NetworkManager__conf.d__a.conf": "[device-x]\nignore-carrier=yes\n"})
+    write_files(root, **{"etc__NetworkManager__conf.d__a.conf": "[device-x]\nignore-carrier=yes\n"})
     assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ()
 
 
 def test_shared_addresses_in_other_programs_files_are_reported(tmp_path: Path) -> None:
-    root = tree(
+    root = write_files(
         tmp_path,
         **{
             "etc__netplan__01.yaml": (
@@ -162,7 +162,7 @@ def test_pipes_symlinks_and_long_files_do_not_block(tmp_path: Path) -> None:
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 def test_hostile_file_content_raises_no_error(tmp_path: Path, content: bytes, head: str) -> None:
     root = networkd(tmp_path, "[Network]\n")
-    tree(root, proc__9__comm="NetworkManager", etc__netplan__a="")
+    write_files(root, proc__9__comm="NetworkManager", etc__netplan__a="")
     for name in (
         "run/systemd/netif/links/3",
         "run/NetworkManager/devices/3",
@@ -178,7 +178,7 @@ def test_hostile_file_content_raises_no_error(tmp_path: Path, content: bytes, he
 
 def test_amount_of_searched_text_is_bounded(tmp_path: Path) -> None:
     files = {f"etc__netplan__{at:02}.yaml": "x" * MAX_BYTES for at in range(MAX_SEARCHED // MAX_BYTES)}
-    root = tree(tmp_path, **files, **{"etc__netplan__98.yaml": "fd00::100"})
+    root = write_files(tmp_path, **files, **{"etc__netplan__98.yaml": "fd00::100"})
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
     (tmp_path / "etc/netplan/00.yaml").write_text("10.0.0.100")
     assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))]

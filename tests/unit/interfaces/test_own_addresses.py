@@ -16,7 +16,7 @@ from tests.unit.gateways import FakeHand, FakeHeartbeat, port
 
 
 class Machine:
-    """A machine with a port, and what keeps its own addresses."""
+    """A fake machine with one port, and the component that maintains its own addresses."""
 
     def __init__(self, directory: Path, *addresses: str, by_host: bool = False) -> None:
         self.directory = directory
@@ -24,18 +24,18 @@ class Machine:
         self.events: list[tuple[str, list[str]]] = []
         heartbeat = FakeHeartbeat(1)
         heartbeat.own_ports = [port("wan0", "", *addresses)]
-        self.hand = FakeHand(heartbeat)
+        self.setter = FakeHand(heartbeat)
         self.start()
 
     def start(self) -> None:
         def record(kind: str, _severity: str, _text: str, evidence: list[str]) -> None:
             self.events.append((kind, evidence))
 
-        self.own = OwnAddresses(str(self.directory), record, self.by_host, self.hand)
+        self.own = OwnAddresses(str(self.directory), record, self.by_host, self.setter)
 
     @property
     def addresses(self) -> list[str]:
-        return self.hand.ports[0]["addresses"]  # type: ignore[no-any-return]
+        return self.setter.ports[0]["addresses"]  # type: ignore[no-any-return]
 
     def change(self, *addresses: str) -> None:
         with self.own.change(wanted_on_wan(*addresses)):
@@ -60,7 +60,7 @@ def test_failed_change_is_rolled_back(tmp_path: Path) -> None:
         raise KeyError
     assert machine.addresses == ["203.0.113.9/29"]
     assert not (tmp_path / FILE).exists()
-    machine.hand.refuse = "203.0.113.4/29"
+    machine.setter.refuse = "203.0.113.4/29"
     with pytest.raises(NetworkError), machine.own.change(wanted_on_wan("203.0.113.3/29", "203.0.113.4/29")):
         pytest.fail("nothing is put in force")
     assert machine.addresses == ["203.0.113.9/29"]
@@ -72,19 +72,19 @@ def test_rollback_restores_an_ipv6_prefix_length(tmp_path: Path) -> None:
     with pytest.raises(KeyError), machine.own.change(wanted_on_wan("2001:db8:9::2/56")):
         assert machine.addresses == ["203.0.113.9/29", "2001:db8:9::2/56"], "the kernel has only one of the two"
         raise KeyError
-    machine.hand.refuse = "203.0.113.4/29"
+    machine.setter.refuse = "203.0.113.4/29"
     with pytest.raises(NetworkError):
         machine.change("2001:db8:9::2/56", "203.0.113.4/29")
     assert sorted(machine.addresses) == ["2001:db8:9::2/64", "203.0.113.9/29"]
 
 
-def test_address_that_the_settings_cannot_hold_is_not_replaced(tmp_path: Path) -> None:
+def test_address_unsupported_by_the_settings_is_not_replaced(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29", "240.0.0.1/24")
     machine.change("203.0.113.3/29")
     assert machine.addresses == ["240.0.0.1/24", "203.0.113.3/29"]
 
 
-def test_port_is_adopted_anew_in_another_cluster(tmp_path: Path) -> None:
+def test_port_is_adopted_again_after_joining_another_cluster(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.own.leave()
@@ -115,7 +115,7 @@ def test_unrelated_addresses_are_left_alone(tmp_path: Path) -> None:
     assert machine.addresses == ["198.51.100.1/24", "203.0.113.4/29"]
 
 
-def test_port_returned_to_the_host_keeps_its_addresses(tmp_path: Path) -> None:
+def test_port_keeps_its_addresses_when_the_cluster_stops_managing_it(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.change()
@@ -129,13 +129,13 @@ def test_port_returned_to_the_host_keeps_its_addresses(tmp_path: Path) -> None:
 def test_a_change_that_a_crash_interrupted_is_finished_at_the_start(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
-    machine.addresses.append("203.0.113.4/29")  # set, and in force in the node store; then the power failed
+    machine.addresses.append("203.0.113.4/29")  # the address was set and stored just before a power failure
     machine.start()
     machine.own.restore(wanted_on_wan("203.0.113.4/29"))
     assert machine.addresses == ["203.0.113.4/29"]
 
 
-def test_full_disk_does_not_stop_applied_addresses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_addresses_are_applied_despite_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
 
     def refuse(*_arguments: object) -> None:
@@ -152,12 +152,12 @@ def test_full_disk_does_not_stop_applied_addresses(tmp_path: Path, monkeypatch: 
 def test_port_that_appears_later_gets_its_address(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     machine.change("203.0.113.3/29")
-    ports = [machine.hand.ports.pop()]
+    ports = [machine.setter.ports.pop()]
     assert machine.own.restore(wanted_on_wan("203.0.113.3/29")).startswith("waits: This gateway has no interface wan0")
     machine.own.restore(wanted_on_wan("203.0.113.3/29"))
-    assert [kind for kind, _evidence in machine.events] == ["own_addresses", "own_addresses_failed"], "told once"
+    assert [kind for kind, _evidence in machine.events] == ["own_addresses", "own_addresses_failed"], "reported once"
     ports[0]["addresses"].clear()
-    machine.hand.ports += ports
+    machine.setter.ports += ports
     assert machine.own.restore(wanted_on_wan("203.0.113.3/29")) == "set again"
     assert machine.addresses == ["203.0.113.3/29"]
 
@@ -174,7 +174,7 @@ def test_firmware_that_sets_addresses_itself_reads_them_from_the_file(
 
     assert read()["ports"] == {"wan0": ["203.0.113.3/29"]}
     assert read()["in_cluster"] is True
-    assert machine.hand.acts == []
+    assert machine.setter.acts == []
     assert machine.addresses == ["203.0.113.9/29"]
     with pytest.raises(KeyError), machine.own.change(wanted_on_wan("203.0.113.4/29")):
         assert read()["ports"] == {"wan0": ["203.0.113.4/29"]}

@@ -36,7 +36,7 @@ WITH_VLAN = {node: [*ports, VLAN] for node, ports in PORTS.items()}
 FULL = replace(GOOD, networks=(GUESTS, GUESTS6), aliases=(PRINTER,), routes=(UPSTREAM, UPSTREAM6))
 
 
-def alias(text: str, name: str = "lan0", note: str = "") -> Alias:
+def build_alias(text: str, name: str = "lan0", note: str = "") -> Alias:
     return Alias(ip_interface(text), name, note)
 
 
@@ -47,7 +47,7 @@ def finding_keys(settings: Settings, ports: Any = WITH_VLAN, blocking: bool = Tr
 ADVERTISED = replace(FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac", dns=ip_address("2001:db8:20::1"))))
 
 
-# The form
+# JSON form
 
 
 def test_router_advertisements_round_trip_and_need_a_newer_protocol() -> None:
@@ -62,7 +62,7 @@ def test_networks_survive_a_json_round_trip() -> None:
 
 
 def test_settings_without_networks_keep_their_json_form() -> None:
-    """The digest of a revision that a former version stored and signed, as that version computed it."""
+    """The digest must equal the one that a former version computed and signed."""
     revision = revisions.draft(None, GOOD, A, "A", "2026-01-01T00:00:00+00:00", KEY)
     assert revision.digest == "fcbabae5b0e58dccaa50479442c030db17df1d55d0884c772e47698b9ff46723"
 
@@ -108,7 +108,7 @@ JUNK = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from(["networks", "aliases", "routes"]), JUNK))
-def test_junk_input_raises_only_refusals(junk: dict[str, Any]) -> None:
+def test_junk_input_raises_only_validation_errors(junk: dict[str, Any]) -> None:
     try:
         settings = from_dict({**to_dict(GOOD), **junk})
     except ChecksFailed:
@@ -116,7 +116,7 @@ def test_junk_input_raises_only_refusals(junk: dict[str, Any]) -> None:
     assert all(finding.text and finding.text.endswith(".") for finding in rules.check(settings, PORTS))
 
 
-# The rules
+# Validation
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_junk_input_raises_only_refusals(junk: dict[str, Any]) -> None:
         (replace(GUESTS6, advertise="slaac", dns=ip_address("ff02::1")), "dns", "dns"),
     ],
 )
-def test_advertisements_that_no_guest_could_use_are_refused(network: Network, field: str, key: str) -> None:
+def test_unusable_router_advertisement_settings_are_refused(network: Network, field: str, key: str) -> None:
     assert finding_keys(replace(FULL, networks=(network,), routes=())) == {f"networks.0.{field}": key}
 
 
@@ -150,7 +150,7 @@ def test_advertised_networks_of_a_port_fit_into_a_packet() -> None:
     ("destination", "via"), [("2001:db8:77::/64", "2001:db8:20::9%lan0"), ("2001:db8:77::%lan0/64", "2001:db8:20::9")]
 )
 def test_route_addresses_with_a_zone_are_refused(destination: str, via: str) -> None:
-    """The kernel is not told one: nothing that comes in may bring it."""
+    """The kernel accepts no zone in a route, so every input path must refuse it."""
     rows = [{"destination": destination, "via": via, "port": None}]
     with pytest.raises(ChecksFailed, match="cannot be read"):
         from_dict({**to_dict(FULL), "routes": rows})
@@ -168,27 +168,27 @@ def test_valid_networks_have_no_findings() -> None:
 
 
 def test_duplicate_shared_address_is_refused() -> None:
-    more = (alias("10.0.0.7/24"), alias("10.20.0.1/32", "lan0.100"), alias("10.0.0.100/32"))
+    more = (build_alias("10.0.0.7/24"), build_alias("10.20.0.1/32", "lan0.100"), build_alias("10.0.0.100/32"))
     twice = replace(FULL, aliases=(PRINTER, *more))
     assert finding_keys(twice) == dict.fromkeys((f"aliases.{at}.address" for at in (1, 2, 3)), "duplicate")
 
 
-def test_own_address_cannot_be_shared() -> None:
-    assert finding_keys(replace(GOOD, aliases=(alias("10.0.0.2/32"),))) == {"aliases.0.address": "is_own"}
+def test_gateways_own_address_is_refused_as_a_shared_address() -> None:
+    assert finding_keys(replace(GOOD, aliases=(build_alias("10.0.0.2/32"),))) == {"aliases.0.address": "is_own"}
     assert finding_keys(replace(GOOD, networks=(Network(ip_interface("10.0.0.1/24"), "lan0"),))) == {
         "networks.0.address": "is_own"
     }
 
 
 @pytest.mark.parametrize("text", ["10.9.0.77/24", "10.8.0.77/16", "10.20.3.3/24", "10.0.0.77/24"])
-def test_a_network_is_on_one_port_only(text: str) -> None:
+def test_same_network_on_two_ports_is_refused(text: str) -> None:
     more = replace(FULL, aliases=(), networks=(GUESTS, Network(ip_interface(text), "lan0.200")))
     ports = {node: [*ports, port("lan0.200", "")] for node, ports in WITH_VLAN.items()}
     assert finding_keys(replace(more, routes=()), ports) == {"networks.1.address": "subnet_overlap"}
 
 
 def test_shared_address_in_its_ports_own_subnet_is_accepted() -> None:
-    assert finding_keys(replace(GOOD, aliases=(alias("10.0.0.77/24"),), networks=())) == {}
+    assert finding_keys(replace(GOOD, aliases=(build_alias("10.0.0.77/24"),), networks=())) == {}
 
 
 def test_port_missing_on_one_gateway_gives_a_warning() -> None:
@@ -204,7 +204,7 @@ def test_a_port_that_no_gateway_has_is_refused() -> None:
 
 
 def test_shared_address_on_a_link_port_is_reported() -> None:
-    assert finding_keys(replace(GOOD, aliases=(alias("10.66.0.1/32", "sync0"),)), blocking=False) == {
+    assert finding_keys(replace(GOOD, aliases=(build_alias("10.66.0.1/32", "sync0"),)), blocking=False) == {
         "aliases.0.port": "on_cable"
     }
 
@@ -212,12 +212,12 @@ def test_shared_address_on_a_link_port_is_reported() -> None:
 @pytest.mark.parametrize(
     ("wrong", "field"),
     [
-        (alias("127.0.0.5/32"), "address"),
-        (alias("fe80::5/64"), "address"),
-        (alias("10.0.0.255/24"), "address"),
-        (alias("10.0.0.7/32", "../etc"), "port"),
-        (alias("10.0.0.7/32", "lan0 up"), "port"),
-        (alias("10.0.0.7/32", "lan0", "x" * 65), "note"),
+        (build_alias("127.0.0.5/32"), "address"),
+        (build_alias("fe80::5/64"), "address"),
+        (build_alias("10.0.0.255/24"), "address"),
+        (build_alias("10.0.0.7/32", "../etc"), "port"),
+        (build_alias("10.0.0.7/32", "lan0 up"), "port"),
+        (build_alias("10.0.0.7/32", "lan0", "x" * 65), "note"),
     ],
 )
 def test_each_network_field_is_validated(wrong: Alias, field: str) -> None:
@@ -235,7 +235,7 @@ def test_each_network_field_is_validated(wrong: Alias, field: str) -> None:
         (Route(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), "a/b"), "port"),
     ],
 )
-def test_a_route_goes_through_a_shared_network(route: Route, field: str) -> None:
+def test_routes_next_hop_must_be_in_a_shared_network(route: Route, field: str) -> None:
     assert f"routes.0.{field}" in finding_keys(replace(FULL, routes=(route,)))
 
 
@@ -256,8 +256,8 @@ def test_route_must_not_divert_the_link_to_the_peer(destination: str, refused: b
     assert finding_keys(replace(FULL, routes=(route,))) == ({"routes.0.destination": "destination"} if refused else {})
 
 
-def test_only_the_first_findings_of_many_are_reported() -> None:
-    wrong = replace(GOOD, aliases=tuple(alias("127.0.0.5/32") for _ in range(1000)))
+def test_number_of_reported_findings_is_limited() -> None:
+    wrong = replace(GOOD, aliases=tuple(build_alias("127.0.0.5/32") for _ in range(1000)))
     findings = rules.check(wrong, WITH_VLAN)
     assert len(findings) < 40
     assert "Further problems of this kind: 990." in {finding.text for finding in findings}
@@ -268,7 +268,7 @@ def test_only_the_first_findings_of_many_are_reported() -> None:
 
 def settings_with_aliases(count: int, note: str = "room 1234") -> Settings:
     addresses = (f"10.{50 + at // 65536}.{at // 256 % 256}.{at % 256}/32" for at in range(1, count + 1))
-    return replace(GOOD, aliases=tuple(alias(text, "lan0", note) for text in addresses))
+    return replace(GOOD, aliases=tuple(build_alias(text, "lan0", note) for text in addresses))
 
 
 def test_two_thousand_aliases_fit_into_every_message() -> None:
@@ -303,7 +303,7 @@ def test_networks_survive_a_restart(path: Path) -> None:
     store.close()
 
 
-# A mixed pair
+# Gateways with different versions
 
 
 def settings_edit(world: World) -> tuple[dict[str, Any], int]:
@@ -330,7 +330,7 @@ def test_networks_are_refused_until_an_older_peer_is_updated(world: World) -> No
 
 
 def test_older_version_cannot_adopt_settings_by_dropping_networks() -> None:
-    """What a former version does when it is given such settings: it reads what it knows, and the signature is wrong."""
+    """A former version drops the keys that it does not know, and then finds the signature invalid."""
     message = revisions.draft(None, FULL, A, "A", "now", KEY).to_dict()
     for key in ("networks", "aliases", "routes"):
         del message["settings"][key]

@@ -18,8 +18,8 @@ from tests.unit.gateways import World
 GUEST = "02:00:00:00:00:66"
 
 
-class Wire:
-    """A port on which some addresses answer: a pipe that can be waited for, and what lies in it."""
+class FakePort:
+    """A fake port on which some addresses answer probes. A pipe makes it usable with ``select``."""
 
     def __init__(self, answers: dict[bytes, AddressClaim]) -> None:
         self.answers = answers
@@ -52,8 +52,8 @@ def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.Mon
     monkeypatch.setattr(devices, "PROBES_PER_S", 1000)
     monkeypatch.setattr(devices, "LAST_ANSWER_S", 0.01)
     mac = bytes.fromhex(GUEST.replace(":", ""))
-    lan = Wire({b"ask 2": AddressClaim(mac, "10.0.0.2"), b"ask 3": AddressClaim(mac, "10.0.0.99")})
-    wan = Wire({b"ask 8": AddressClaim(mac, "10.0.0.8")})
+    lan = FakePort({b"ask 2": AddressClaim(mac, "10.0.0.2"), b"ask 3": AddressClaim(mac, "10.0.0.99")})
+    wan = FakePort({b"ask 8": AddressClaim(mac, "10.0.0.8")})
     probes = {"lan0": [(f"10.0.0.{n}", f"ask {n}".encode()) for n in range(1, 5)], "lan1": [("10.0.0.8", b"ask 8")]}
     replies = probe_at_safe_rate({"lan0": lan, "lan1": wan}, probes)  # type: ignore[dict-item]
     assert replies == {("lan0", "10.0.0.2"): {GUEST}, ("lan1", "10.0.0.8"): {GUEST}}, "only what was asked for"
@@ -67,7 +67,7 @@ def test_probes_pass_a_switch_with_arp_inspection() -> None:
     assert devices.PROBES_PER_S + 4 < 15, "two virtual IPs are asked for twice a second"
 
 
-def aliases(count: int, port: str = "lan0") -> list[tuple[str, Alias]]:
+def build_aliases(count: int, port: str = "lan0") -> list[tuple[str, Alias]]:
     return [(f"aliases.{n}", Alias(ip_interface(f"10.1.{n // 200}.{n % 200 + 1}/32"), port)) for n in range(count)]
 
 
@@ -78,21 +78,23 @@ def test_only_the_first_addresses_of_a_port_are_probed() -> None:
         probed.append({port: len(some) for port, some in wanted.items()})
         return {("lan1", "10.1.0.1"): [GUEST]}
 
-    new = [*aliases(address_conflicts.MAX_PROBED + 7), *aliases(3, "lan1")]
-    (replies,) = address_conflicts.check_shared(new, probe)  # type: ignore[arg-type]
+    new = [*build_aliases(address_conflicts.MAX_PROBED + 7), *build_aliases(3, "lan1")]
+    (replies,) = address_conflicts.check_shared_addresses(new, probe)  # type: ignore[arg-type]
     assert probed == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}]
-    assert address_conflicts.unprobed(new) == 7
+    assert address_conflicts.count_unprobed(new) == 7
     assert replies.key == "address_in_use"
     assert replies.field == "aliases.0.address"
     assert GUEST in replies.text
 
 
-def test_failed_probe_is_reported_and_no_new_address_means_no_probe() -> None:
+def test_failed_probe_is_reported_and_nothing_is_probed_without_new_addresses() -> None:
     def probe(_wanted: object) -> dict[tuple[str, str], list[str]]:
         raise NetworkError("no", "Mend it.")
 
-    assert [finding.key for finding in address_conflicts.check_shared(aliases(1), probe)] == ["probe_failed"]
-    assert list(address_conflicts.check_shared([], probe)) == []
+    assert [finding.key for finding in address_conflicts.check_shared_addresses(build_aliases(1), probe)] == [
+        "probe_failed"
+    ]
+    assert list(address_conflicts.check_shared_addresses([], probe)) == []
 
 
 def test_saving_probes_only_new_addresses(world: World) -> None:
@@ -111,6 +113,6 @@ def test_saving_probes_only_new_addresses(world: World) -> None:
     assert [(finding.key, finding.field) for finding in failed.value.findings] == [
         ("address_in_use", "aliases.1.address")
     ]
-    save("10.0.0.7/32", "10.0.0.9/32")  # the other gateway answers for what moves
+    save("10.0.0.7/32", "10.0.0.9/32")  # an answer from the peer for a shared address is no conflict
     assert heartbeat.probed[0] == {"lan0": ["10.0.0.7"]}
     assert heartbeat.probed[-1] == {"lan0": ["10.0.0.9"]}

@@ -42,7 +42,7 @@ FACTS_A = GatewayInfo(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port
 FACTS_B = replace(FACTS_A, node_id=B, name="B")
 
 
-def only_finding(findings: Iterator[Finding]) -> Finding:
+def get_only_finding(findings: Iterator[Finding]) -> Finding:
     (finding,) = findings
     assert finding.text
     assert finding.remedy
@@ -56,7 +56,7 @@ def assert_no_findings(findings: Iterator[Finding]) -> None:
 def test_low_disk_space_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     usage = type("Usage", (), {"free": 49 * 1024 * 1024})
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: usage())
-    assert only_finding(checks.check_disk("/x")).key == "disk_space"
+    assert get_only_finding(checks.check_disk("/x")).key == "disk_space"
     usage.free = 51 * 1024 * 1024
     assert_no_findings(checks.check_disk("/x"))
 
@@ -65,7 +65,7 @@ def test_heartbeat_port_in_use_is_reported() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", 0))
         taken = other.getsockname()[1]
-        assert only_finding(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
+        assert get_only_finding(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
         assert_no_findings(checks.check_heartbeat_port(["127.0.0.2", "192.0.2.1"], taken))
     assert_no_findings(checks.check_heartbeat_port(["127.0.0.1"], taken))
 
@@ -82,11 +82,11 @@ def test_gateways_cloned_from_one_image_are_reported() -> None:
     assert_no_findings(
         check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a"))
     )
-    same = only_finding(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
+    same = get_only_finding(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
     assert same.key == "machine_id_same"
     assert not same.blocking
     assert "Let B leave" in same.remedy
-    same = only_finding(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
+    same = get_only_finding(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
     assert same.key == "host_key_same"
     assert not same.blocking
     assert "Run on B" in same.remedy
@@ -100,7 +100,8 @@ def test_node_info_without_image_digests_is_accepted() -> None:
 
 def test_virtual_ip_in_use_is_reported() -> None:
     assert (
-        only_finding(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key == "virtual_ip_in_use"
+        get_only_finding(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key
+        == "virtual_ip_in_use"
     )
     assert_no_findings(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: []))
 
@@ -110,53 +111,57 @@ def _failing_probe(port: str, address: str, timeout_s: float) -> list[str]:
 
 
 def test_failed_probe_is_reported() -> None:
-    assert only_finding(address_conflicts.check_virtual_ips([(1, VIP)], _failing_probe)).field == "virtual_ips.1.port"
-    assert only_finding(checks.check_same_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
+    assert (
+        get_only_finding(address_conflicts.check_virtual_ips([(1, VIP)], _failing_probe)).field == "virtual_ips.1.port"
+    )
+    assert get_only_finding(checks.check_same_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
 
 
-def test_same_network_means_the_creators_mac_answers() -> None:
+def test_same_network_check_requires_an_answer_from_the_cluster_creators_mac() -> None:
     assert_no_findings(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
-    assert only_finding(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
+    assert get_only_finding(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
     both = checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
-    assert only_finding(both).key == "virtual_ip_in_use"
+    assert get_only_finding(both).key == "virtual_ip_in_use"
     virtual = replace(SETTINGS, virtual_ips=(replace(VIP, virtual_mac=True),))
     assert_no_findings(checks.check_same_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
-    assert only_finding(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
+    assert get_only_finding(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
 
 
 def test_gateway_already_in_a_cluster_is_refused() -> None:
     assert_no_findings(checks.check_membership(False, FACTS_B))
-    assert "This gateway" in only_finding(checks.check_membership(True, FACTS_B)).text
-    assert only_finding(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
+    assert "This gateway" in get_only_finding(checks.check_membership(True, FACTS_B)).text
+    assert (
+        get_only_finding(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
+    )
 
 
 def test_version_differences_are_reported() -> None:
     assert_no_findings(checks.check_versions(FACTS_A, FACTS_B))
     newer = replace(FACTS_B, protocol=3, protocol_least=2)
-    assert only_finding(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
+    assert get_only_finding(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
     assert_no_findings(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
-    differs = only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
+    differs = get_only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
     assert differs.key == "firmware_differs"
     assert not differs.blocking
     assert (
-        only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key
+        get_only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key
         == "heartbeat_ports_differ"
     )
 
 
 def test_clock_difference_is_reported() -> None:
     assert_no_findings(checks.check_clock(1004.0, FACTS_B))
-    ahead = only_finding(checks.check_clock(900.0, FACTS_B))
+    ahead = get_only_finding(checks.check_clock(900.0, FACTS_B))
     assert ahead.key == "clock_difference"
     assert "100 s ahead" in ahead.text
     assert not ahead.blocking
-    assert "behind" in only_finding(checks.check_clock(1100.0, FACTS_B)).text
+    assert "behind" in get_only_finding(checks.check_clock(1100.0, FACTS_B)).text
 
 
 def test_different_port_names_are_reported() -> None:
     assert_no_findings(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
     other = replace(FACTS_B, ports=(port("eth0", ""),))
-    finding = only_finding(checks.check_port_names(SETTINGS, FACTS_A, other))
+    finding = get_only_finding(checks.check_port_names(SETTINGS, FACTS_A, other))
     assert finding.key == "port_names_differ"
     assert "eth0" in finding.text
     assert "port_missing" not in {
@@ -180,28 +185,28 @@ def test_unreachable_web_app_is_reported() -> None:
         listener.listen()
         peer = replace(FACTS_B, http_port=listener.getsockname()[1])
         routes = {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("127.0.0.1", "127.0.0.3")}
-        finding = only_finding(checks.check_http(routes, peer))
+        finding = get_only_finding(checks.check_http(routes, peer))
     assert finding.key == "http_unreachable"
     assert finding.field == f"links.backup.{B}.address"
     assert "refused" in finding.text
 
 
-def test_heartbeats_are_judged_by_direction() -> None:
+def test_heartbeats_are_checked_in_each_direction() -> None:
     routes = {"sync": PeerRoute("10.9.0.2", "10.9.0.1")}
     assert_no_findings(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], ["sync"]))
-    assert "from B to A" in only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
-    assert "from A to B" in only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
+    assert "from B to A" in get_only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
+    assert "from A to B" in get_only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
     assert len(list(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], []))) == 2
 
 
-def _free_port() -> int:
+def _find_free_port() -> int:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
 
 
-def test_echo_windows_hear_each_other_over_real_sockets() -> None:
-    number = _free_port()
+def test_heartbeat_port_check_exchanges_datagrams_over_real_sockets() -> None:
+    number = _find_free_port()
     token = b"t" * 32
     a = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, token)
     b = EchoWindow({"sync": PeerRoute("127.0.0.2", "127.0.0.1")}, number, token)
@@ -213,8 +218,8 @@ def test_echo_windows_hear_each_other_over_real_sockets() -> None:
     assert a.result() == ["sync"]
 
 
-def test_echo_window_ignores_other_senders() -> None:
-    number = _free_port()
+def test_heartbeat_port_check_ignores_other_senders() -> None:
+    number = _find_free_port()
     window = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, b"t" * 32)
     window.open()
     window.start(0.3)
@@ -227,9 +232,9 @@ def test_echo_window_ignores_other_senders() -> None:
     assert window.result() == []
 
 
-def test_unstarted_echo_window_closes_its_sockets() -> None:
+def test_unstarted_heartbeat_port_check_closes_its_sockets() -> None:
     before = set(threading.enumerate())
-    number = _free_port()
+    number = _find_free_port()
     window = EchoWindow(
         {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("192.0.2.1", "192.0.2.2")}, number, b""
     )
@@ -239,7 +244,7 @@ def test_unstarted_echo_window_closes_its_sockets() -> None:
     assert within(10, lambda: set(threading.enumerate()) <= before)
 
 
-def test_a_warning_leaves_a_check_passed() -> None:
+def test_check_with_only_a_warning_passes() -> None:
     report = Report()
     report.add("clock", [Finding("clock_difference", "x", "y", blocking=False)])
     report.add("disk", [Finding("disk_space", "x", "y")])
@@ -267,7 +272,7 @@ def test_hostile_node_info_is_refused_or_harmless(changes: dict[str, Any]) -> No
     assert len(node_info.name) <= 128
 
 
-def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
+def test_peer_report_with_thousands_of_addresses_is_refused() -> None:
     ports = [port(f"p{at}", *[f"10.{at}.{number}.1/24" for number in range(100)]) for at in range(100)]
     with pytest.raises(ValueError, match="too many addresses"):
         checks.read_peer_ports(ports)

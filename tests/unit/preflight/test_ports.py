@@ -20,7 +20,7 @@ class Link(dict[str, Any]):
 
 
 class Kernel:
-    """Answers requests: one port of a name."""
+    """A fake netlink socket that reports one port with the given name."""
 
     def __init__(self, name: Any) -> None:
         self.name = name
@@ -33,14 +33,14 @@ class Kernel:
 
 
 @pytest.mark.parametrize("name", [b"\xff\xfe", "a\x1b[2J", "\u202e0nal", "\ud800", "\x00"])
-def test_a_name_of_any_bytes_can_be_told_and_is_none_of_the_settings(name: Any) -> None:
+def test_unprintable_port_name_is_reported_safely_and_is_invalid_in_settings(name: Any) -> None:
     [port] = read_ports(Kernel(name))  # type: ignore[arg-type]
-    [told] = read_peer_ports(json.loads(json.dumps([port.as_dict()]).encode()))
-    assert told["name"] == port.name
+    [reported] = read_peer_ports(json.loads(json.dumps([port.as_dict()]).encode()))
+    assert reported["name"] == port.name
     assert port.name.isprintable()
     assert not PORT_NAME.fullmatch(port.name)
 
 
 @pytest.mark.parametrize("name", ["lan0", "lan0.100", "br-lan", "é", "<b>"])
-def test_any_other_name_stays_what_it_is(name: str) -> None:
+def test_printable_port_name_is_unchanged(name: str) -> None:
     assert read_ports(Kernel(name))[0].name == name  # type: ignore[arg-type]

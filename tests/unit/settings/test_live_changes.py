@@ -22,7 +22,7 @@ NEW = ("10.7.0.{}", "10.6.0.{}")
 
 @pytest.fixture
 def world(world: World) -> World:
-    """The two, with the new addresses on their ports already."""
+    """Both gateways, with the new link addresses already on their ports."""
     for gateway in (world.a, world.b):
         for port, address in zip(gateway.heartbeat.own_ports[1:], NEW, strict=True):
             port["addresses"].append(f"{address.format(gateway.heartbeat.number)}/24")
@@ -40,7 +40,7 @@ def change_links(world: World, name: str, addresses: tuple[str, str]) -> dict[st
     return service.propose(current["settings"], current["revision"])
 
 
-def links(world: World, name: str) -> list[str]:
+def read_links(world: World, name: str) -> list[str]:
     revision_state = world.gateways[name].store.revision_state()
     assert revision_state is not None
     own = world.gateways[name].store.node_id
@@ -49,12 +49,13 @@ def links(world: World, name: str) -> list[str]:
 
 def both_have_links(world: World, addresses: tuple[str, str]) -> bool:
     return all(
-        links(world, name) == [address.format(number) for address in addresses] for name, number in (("A", 1), ("B", 2))
+        read_links(world, name) == [address.format(number) for address in addresses]
+        for name, number in (("A", 1), ("B", 2))
     )
 
 
 @pytest.mark.parametrize("author", ["A", "B"])
-def test_both_links_change_at_once(world: World, author: str) -> None:
+def test_both_links_can_be_changed_in_one_revision(world: World, author: str) -> None:
     assert change_links(world, author, NEW)["delivered"]
     assert both_have_links(world, NEW)
     assert change_links(world, author, FORMER)["delivered"]
@@ -62,9 +63,12 @@ def test_both_links_change_at_once(world: World, author: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("author", "restarted", "asks"), [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")]
+    ("author", "restarted", "initiator"),
+    [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")],
 )
-def test_absent_peer_is_reached_over_its_former_links(world: World, author: str, restarted: str, asks: str) -> None:
+def test_absent_peer_is_reached_over_its_former_links(
+    world: World, author: str, restarted: str, initiator: str
+) -> None:
     world.cut = True
     assert not change_links(world, author, NEW)["delivered"]
     if restarted:
@@ -72,8 +76,8 @@ def test_absent_peer_is_reached_over_its_former_links(world: World, author: str,
         gateway.store.close()
         world.start(restarted, gateway.heartbeat)
     world.cut = False
-    service = world.gateways[asks].service
-    service.on_peer_revision(99)  # its heartbeats name another one
+    service = world.gateways[initiator].service
+    service.on_peer_revision(99)  # the peer's heartbeats name another revision
     assert service._revisions.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
     assert both_have_links(world, NEW)
 
@@ -86,7 +90,7 @@ def test_settings_converge_whichever_message_is_lost(world: World, lost: int) ->
         nonlocal count
         count += 1
         answer = deliver()
-        if count == lost:  # the answer: it was carried out
+        if count == lost:  # lose the reply, after the request has been executed
             raise PeerUnavailable("lost")
         return answer
 

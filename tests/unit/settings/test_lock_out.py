@@ -36,7 +36,7 @@ BEFORE = replace(GOOD, aliases=(ALIAS,), networks=(NETWORK,))
         ({"virtual_ips": (replace(GOOD.virtual_ips[0], virtual_mac=True),)}, True),
     ],
 )
-def test_only_addresses_routes_and_links_can_lock_out(changes: dict[str, Any], risky: bool) -> None:
+def test_only_address_route_and_link_changes_count_as_lockout_risks(changes: dict[str, Any], risky: bool) -> None:
     assert can_lock_out(BEFORE, replace(BEFORE, **changes)) is risky
 
 

@@ -17,7 +17,7 @@ PORTS = {"lan0", "back0"}
 
 
 def read(text: str) -> str:
-    return "|".join(" ".join(row.values()).strip() for row in alias_import.read(text, "lan0", PORTS).rows)
+    return "|".join(" ".join(row.values()).strip() for row in alias_import.parse_alias_list(text, "lan0", PORTS).rows)
 
 
 CLEAR = {
@@ -189,13 +189,13 @@ def test_alias_notes_are_kept_unchanged() -> None:
 
 
 @pytest.mark.parametrize("first", ["Interface back0", "Netmask: /24", "1O.0.0.6", "mail.example.org"])
-def test_meaningful_first_line_is_not_skipped_as_a_title(first: str) -> None:
+def test_first_line_with_data_is_not_skipped_as_a_title(first: str) -> None:
     with pytest.raises(ChecksFailed, match="Line 1"):
         read(f"{first}\n10.0.0.7")
 
 
 def test_route_takes_its_interface_from_the_router_address() -> None:
-    assert networks_edit.route("10.79.0.0/16", "10.0.0.254@LAN0", ports=PORTS) == {
+    assert networks_edit.parse_route("10.79.0.0/16", "10.0.0.254@LAN0", ports=PORTS) == {
         "destination": "10.79.0.0/16",
         "via": "10.0.0.254",
         "port": "lan0",
@@ -209,10 +209,10 @@ def test_stray_quotation_mark_drops_no_row() -> None:
 
 def test_windows_file_encodings_are_decoded() -> None:
     for encoding in ("utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"):
-        assert read(alias_import.decoded("10.0.0.7\tCafé\r\n".encode(encoding))) == "10.0.0.7/32 lan0 Café"
+        assert read(alias_import.decode_file("10.0.0.7\tCafé\r\n".encode(encoding))) == "10.0.0.7/32 lan0 Café"
 
 
-def test_garbled_lists_raise_nothing_but_refusals() -> None:
+def test_garbled_alias_lists_raise_only_validation_errors() -> None:
     draw = random.Random(1)
     samples = [text for texts in (*CLEAR.values(), *UNCLEAR.values()) for text in texts if len(text) < 200]
     for _ in range(1000):
@@ -223,10 +223,10 @@ def test_garbled_lists_raise_nothing_but_refusals() -> None:
             )
 
 
-def test_form_fields_use_the_same_parser_and_drop_no_input() -> None:
-    assert fields.end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
-    assert interfaces_edit.addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
-    assert fields.references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
+def test_form_fields_parse_addresses_without_dropping_input() -> None:
+    assert fields.parse_link_end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
+    assert interfaces_edit.parse_addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
+    assert fields.parse_references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
     for text, cause in (
         ("10.0.0.7-8", "range"),
         ("10.0.0.7@lan0", "takes no interface"),
@@ -240,17 +240,20 @@ def test_form_fields_use_the_same_parser_and_drop_no_input() -> None:
 def test_only_the_named_entries_are_removed() -> None:
     seven, eight = ({"address": f"10.0.0.{at}/32", "port": "lan0", "note": "10.0.0.8"} for at in (7, 8))
     settings = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
-    assert networks_edit.removed(settings, ["10.0.0.7/32"]) == {**settings, "routes": []}
-    assert networks_edit.removed(settings, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {**settings, "aliases": [eight]}
-    assert networks_edit.removed(settings, ["10.0.0.7", "LAN0"]) == {**settings, "aliases": [eight]}
+    assert networks_edit.remove_entries(settings, ["10.0.0.7/32"]) == {**settings, "routes": []}
+    assert networks_edit.remove_entries(settings, ["alias 10.0.0.7/32 lan0 10.0.0.8"]) == {
+        **settings,
+        "aliases": [eight],
+    }
+    assert networks_edit.remove_entries(settings, ["10.0.0.7", "LAN0"]) == {**settings, "aliases": [eight]}
     for names in (["10.0.0.7", "10.0.0.8"], ["10.0.0.7-8"]):
-        assert networks_edit.removed(settings, names) == {**settings, "aliases": []}
+        assert networks_edit.remove_entries(settings, names) == {**settings, "aliases": []}
     for name in ("10.0.0.8/24", "10.0.0.8@back0", "network 10.0.0.8", "10.0.0.7-9", "", "10.0.0.7-8 " * 1161):
         with pytest.raises(RequestRefused):
-            networks_edit.removed(settings, [name])
+            networks_edit.remove_entries(settings, [name])
 
 
-def test_times_are_parsed_with_units() -> None:
+def test_durations_are_parsed_with_units() -> None:
     assert {
         parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
     } == {200}

@@ -41,7 +41,7 @@ SECRET = "hunter2hunter2"
         f"refused\nLIGNE 1 : INSERT INTO t VALUES ('{SECRET}')",
     ],
 )
-def test_a_row_that_a_database_error_quotes_is_removed(message: str, tmp_path: Path) -> None:
+def test_row_data_is_redacted_from_database_errors(message: str, tmp_path: Path) -> None:
     store = NodeStore(tmp_path / "node.sqlite")
     store.store_event("test", "info", message, [message])
     [event] = store.events()
@@ -75,7 +75,7 @@ def test_a_sentence_without_secrets_stays_translatable() -> None:
         (f"refused {SECRET[::-1]}", []),
     ],
 )
-def test_a_failed_command_is_quoted_without_secrets(
+def test_secrets_are_redacted_from_failed_command_errors(
     printed: str, arguments: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PGPASSWORD", SECRET[::-1])
@@ -91,7 +91,7 @@ def test_truncated_output_line_is_not_quoted() -> None:
         Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").succeed(60)
 
 
-def test_no_file_holds_the_key_after_leaving(tmp_path: Path) -> None:
+def test_no_file_contains_the_cluster_key_after_leaving(tmp_path: Path) -> None:
     key = Key(1, bytes(range(100, 132)))
     store = NodeStore(tmp_path / "node.sqlite")
     with store.file.invalidating_session() as session:

@@ -20,12 +20,14 @@ KEY = Key(1, b"k" * 32)
 PLAIN = Settings("c" * 32, (Node(A, "A"), Node(B, "B")), (), ())
 
 
-def edit(revision_state: RevisionState | None, author: str, hold_s: int, overrules: Revision | None = None) -> Revision:
+def draft_edit(
+    revision_state: RevisionState | None, author: str, hold_s: int, overrules: Revision | None = None
+) -> Revision:
     changed = replace(PLAIN, advanced=Advanced(boot_hold_s=hold_s))
     return revisions.draft(revision_state, changed, author, author[:1], "2026-01-01T00:00:00+00:00", KEY, overrules)
 
 
-FIRST = edit(None, A, 1)
+FIRST = draft_edit(None, A, 1)
 BASE = RevisionState(FIRST, peer_digest=FIRST.digest)
 
 
@@ -34,7 +36,7 @@ def apply_alone(revision_state: RevisionState, revision: Revision) -> RevisionSt
 
 
 def test_prepare_then_apply_is_idempotent() -> None:
-    revision = edit(BASE, A, 2)
+    revision = draft_edit(BASE, A, 2)
     prepared = revisions.prepare(BASE, revision)
     assert revisions.prepare(prepared, revision) == prepared
     applied = revisions.apply(prepared, revision.digest)
@@ -48,30 +50,30 @@ def test_prepare_then_apply_is_idempotent() -> None:
 
 def test_unprepared_revision_is_not_applied() -> None:
     with pytest.raises(RevisionRefused) as refused:
-        revisions.apply(BASE, edit(BASE, A, 2).digest)
+        revisions.apply(BASE, draft_edit(BASE, A, 2).digest)
     assert refused.value.reason == "unknown"
 
 
 def test_concurrent_edits_refuse_each_other() -> None:
-    mine = revisions.prepare(BASE, edit(BASE, A, 2))
+    mine = revisions.prepare(BASE, draft_edit(BASE, A, 2))
     with pytest.raises(RevisionRefused) as refused:
-        revisions.prepare(mine, edit(BASE, B, 3))
+        revisions.prepare(mine, draft_edit(BASE, B, 3))
     assert refused.value.reason == "busy"
-    again = edit(BASE, A, 4)
-    assert revisions.prepare(mine, again).prepared == again  # its own author gave the first one up
+    again = draft_edit(BASE, A, 4)
+    assert revisions.prepare(mine, again).prepared == again  # an author may replace its own prepared revision
 
 
 def test_an_edit_of_an_older_revision_is_refused() -> None:
-    newer = apply_alone(BASE, edit(BASE, A, 2))
+    newer = apply_alone(BASE, draft_edit(BASE, A, 2))
     with pytest.raises(RevisionRefused) as refused:
-        revisions.prepare(newer, edit(BASE, B, 3))
+        revisions.prepare(newer, draft_edit(BASE, B, 3))
     assert refused.value.reason == "diverged"
 
 
 def test_absent_gateway_adopts_the_latest_revision() -> None:
     revision_state = BASE
     for hold_s in range(2, 20):
-        revision_state = apply_alone(revision_state, edit(revision_state, A, hold_s))
+        revision_state = apply_alone(revision_state, draft_edit(revision_state, A, hold_s))
     late, verdict = revisions.merge(BASE, revisions.offer(revision_state), leading=False)
     assert verdict is OfferVerdict.ADOPTED
     assert late.applied == revision_state.applied
@@ -82,8 +84,8 @@ def test_absent_gateway_adopts_the_latest_revision() -> None:
 
 @pytest.mark.parametrize("a_leads", [True, False])
 def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_leads: bool) -> None:
-    a = apply_alone(BASE, edit(BASE, A, 2))
-    b = apply_alone(BASE, edit(BASE, B, 3))
+    a = apply_alone(BASE, draft_edit(BASE, A, 2))
+    b = apply_alone(BASE, draft_edit(BASE, B, 3))
     merged_a, _ = revisions.merge(a, revisions.offer(b), leading=a_leads)
     merged_b, _ = revisions.merge(b, revisions.offer(a), leading=not a_leads)
     winner, loser = (a, b) if a_leads else (b, a)
@@ -91,8 +93,8 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
         assert revision_state.applied == winner.applied
         assert revision_state.conflict == loser.applied
         with pytest.raises(RevisionRefused):
-            revisions.prepare(revision_state, edit(revision_state, A, 4))
-    # and it stays so when the role moves
+            revisions.prepare(revision_state, draft_edit(revision_state, A, 4))
+    # The result does not change when the roles are swapped.
     later, verdict = revisions.merge(merged_a, revisions.offer(merged_b), leading=not a_leads)
     assert verdict is OfferVerdict.SAME
     assert (later.applied, later.conflict) == (merged_a.applied, merged_a.conflict)
@@ -100,11 +102,11 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
 
 @pytest.mark.parametrize("keep", ["mine", "theirs"])
 def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
-    a = apply_alone(BASE, edit(BASE, A, 2))
-    b = apply_alone(BASE, edit(BASE, B, 3))
+    a = apply_alone(BASE, draft_edit(BASE, A, 2))
+    b = apply_alone(BASE, draft_edit(BASE, B, 3))
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
-    chosen = revisions.chosen(b, keep, B)
+    chosen = revisions.choose_conflict_settings(b, keep, B)
     assert chosen.advanced.boot_hold_s == (3 if keep == "mine" else 2)
     end = revisions.draft(b, chosen, B, "B", "", KEY, overrules=b.conflict)
     for revision_state in (a, b):
@@ -116,20 +118,20 @@ def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
 
 
 def test_conflict_with_unclear_roles_leaves_each_revision_in_force() -> None:
-    a = apply_alone(BASE, edit(BASE, A, 2))
-    b = apply_alone(BASE, edit(BASE, B, 3))
+    a = apply_alone(BASE, draft_edit(BASE, A, 2))
+    b = apply_alone(BASE, draft_edit(BASE, B, 3))
     merged, verdict = revisions.merge(a, revisions.offer(b), leading=None)
     assert verdict is OfferVerdict.KEPT
     assert merged.applied == a.applied
     assert merged.conflict == b.applied
 
 
-def test_the_shown_conflict_is_the_latest_of_the_other_gateways_edits() -> None:
-    """The active heard of a first edit, the other was edited again before it heard of anything."""
-    a = apply_alone(BASE, edit(BASE, A, 2))
-    b = apply_alone(BASE, edit(BASE, B, 3))
+def test_conflict_shows_the_peers_latest_edit() -> None:
+    """The passive gateway is edited again after the active gateway has learned of its first edit."""
+    a = apply_alone(BASE, draft_edit(BASE, A, 2))
+    b = apply_alone(BASE, draft_edit(BASE, B, 3))
     a, _ = revisions.merge(a, revisions.offer(b), leading=True)
-    b = apply_alone(b, edit(b, B, 4))
+    b = apply_alone(b, draft_edit(b, B, 4))
     latest = b.applied
     b, _ = revisions.merge(b, revisions.offer(a), leading=False)
     a, verdict = revisions.merge(a, revisions.offer(b), leading=True)
@@ -141,7 +143,7 @@ def test_the_shown_conflict_is_the_latest_of_the_other_gateways_edits() -> None:
 
 
 def test_revision_verifies_only_with_the_cluster_key() -> None:
-    revision = edit(BASE, A, 2)
+    revision = draft_edit(BASE, A, 2)
     revision.verify([KEY])
     for forged in (
         replace(revision, changed_at="later"),
@@ -161,13 +163,13 @@ def test_revision_number_too_large_for_a_heartbeat_is_refused() -> None:
 
 
 def test_revision_survives_a_json_round_trip() -> None:
-    revision_state = apply_alone(BASE, edit(BASE, A, 2))
+    revision_state = apply_alone(BASE, draft_edit(BASE, A, 2))
     assert Offer.from_dict(revisions.offer(revision_state).to_dict(), [KEY]) == revisions.offer(revision_state)
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
 
 @given(st.recursive(st.none() | st.integers() | st.text(max_size=5), lambda inner: st.lists(inner) | inner))
-def test_hostile_offers_raise_typed_errors(junk: Any) -> None:
+def test_malformed_revision_offers_raise_typed_errors(junk: Any) -> None:
     good = revisions.offer(BASE).to_dict()
     for data in (junk, {**good, "applied": junk}, {**good, "lineage": [junk]}):
         with pytest.raises(RevisionRefused):
@@ -194,7 +196,7 @@ class Gateway:
 
 
 class Pair:
-    """Two gateways that edit, lose messages and crash at any step; heads are what is on disk."""
+    """Two gateways that edit, lose messages and crash at any step. Only their stored revisions survive a crash."""
 
     def __init__(self) -> None:
         self.a = Gateway(A)
@@ -203,18 +205,18 @@ class Pair:
         self.counter = 1
 
     def propose(self, author: Gateway, other: Gateway, reached: bool, stop_after: int) -> None:
-        """The two phases, cut short after a number of steps."""
+        """Run the two-phase commit, and stop after a number of steps."""
         if author.revision_state.conflict is not None:
             return
         self.counter += 1
         self._change(
-            author, other, edit(author.revision_state, author.name, self.counter % 100 + 1), reached, stop_after
+            author, other, draft_edit(author.revision_state, author.name, self.counter % 100 + 1), reached, stop_after
         )
 
     def resolve(self, author: Gateway, other: Gateway, keep: str, reached: bool, stop_after: int) -> None:
         if author.revision_state.conflict is None:
             return
-        chosen = revisions.chosen(author.revision_state, keep, author.name)
+        chosen = revisions.choose_conflict_settings(author.revision_state, keep, author.name)
         end = revisions.draft(author.revision_state, chosen, author.name, "", "", KEY, author.revision_state.conflict)
         self._change(author, other, end, reached, stop_after)
 
@@ -255,7 +257,7 @@ class Pair:
     def _leads(self, gateway: Gateway, a_leads: bool | None) -> bool | None:
         return a_leads if a_leads is None or gateway is self.a else not a_leads
 
-    def forebears(self, digest: str) -> set[str]:
+    def list_ancestors(self, digest: str) -> set[str]:
         ancestors = set()
         todo = [digest]
         while todo:
@@ -309,7 +311,7 @@ def test_gateways_always_converge_without_losing_an_edit(steps: list[Any], a_lea
     assert a.conflict == b.conflict
     assert not a.pending
     assert not b.pending
-    kept = pair.forebears(a.applied.digest) | (pair.forebears(a.conflict.digest) if a.conflict else set())
+    kept = pair.list_ancestors(a.applied.digest) | (pair.list_ancestors(a.conflict.digest) if a.conflict else set())
     for revision in (*pair.a.edited, *pair.b.edited):
         assert revision.digest in kept
     assert len(a.lineage) <= revisions.MAX_LINEAGE

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.settings.model import (
     to_dict,
 )
 from flask_hsmx_cluster.settings import rules
-from flask_hsmx_cluster.settings.ports import own_addresses
+from flask_hsmx_cluster.settings.ports import parse_own_addresses
 from tests.unit.gateways import port
 
 A = "aa" * 16
@@ -41,16 +41,16 @@ PORTS = {
 }
 
 
-def link(kind: str, name: str, a: str, b: str = "") -> Link:
+def build_link(kind: str, name: str, a: str, b: str = "") -> Link:
     ends = {A: LinkEnd(name, ip_interface(a))}
     if b:
         ends[B] = LinkEnd(name, ip_interface(b))
     return Link(kind, ends)  # type: ignore[arg-type]
 
 
-SYNC = link("sync", "sync0", "10.9.0.1/24", "10.9.0.2/24")
-BACKUP = link("backup", "bak0", "10.8.0.1/24", "10.8.0.2/24")
-SERVICE = link("service", "lan0", "10.0.0.1/24", "10.0.0.2/24")
+SYNC = build_link("sync", "sync0", "10.9.0.1/24", "10.9.0.2/24")
+BACKUP = build_link("backup", "bak0", "10.8.0.1/24", "10.8.0.2/24")
+SERVICE = build_link("service", "lan0", "10.0.0.1/24", "10.0.0.2/24")
 GOOD = Settings(
     "c" * 32,
     (Node(A, "A"), Node(B, "B")),
@@ -66,17 +66,17 @@ def finding_keys(settings: Settings, blocking: bool = True) -> dict[str, str]:
     return {finding.field: finding.key for finding in findings if finding.blocking is blocking}
 
 
-def vip(text: str, name: str = "lan0", **more: bool) -> Settings:
+def build_virtual_ip(text: str, name: str = "lan0", **more: bool) -> Settings:
     return replace(GOOD, virtual_ips=(VirtualIP(ip_interface(text), name, **more),))
 
 
-def test_good_settings_have_no_findings() -> None:
+def test_valid_settings_have_no_findings() -> None:
     assert rules.check(GOOD, PORTS) == []
     assert rules.check(GOOD) == []
 
 
 def test_single_gateway_settings_are_valid() -> None:
-    single = replace(GOOD, nodes=GOOD.nodes[:1], links=(link("sync", "sync0", "10.9.0.1/24"),))
+    single = replace(GOOD, nodes=GOOD.nodes[:1], links=(build_link("sync", "sync0", "10.9.0.1/24"),))
     assert rules.check(single, {A: PORTS[A]}) == []
 
 
@@ -102,7 +102,7 @@ def test_single_gateway_settings_are_valid() -> None:
     ],
 )
 def test_invalid_host_addresses_are_refused(text: str) -> None:
-    assert finding_keys(vip(text, off_subnet=True)).get("virtual_ips.0.address") == "address"
+    assert finding_keys(build_virtual_ip(text, off_subnet=True)).get("virtual_ips.0.address") == "address"
     end = replace(GOOD, links=(Link("sync", {A: LinkEnd("sync0", ip_interface(text))}),), nodes=GOOD.nodes[:1])
     assert finding_keys(end).get(f"links.sync.{A}.address") in ("address", "address_missing")
 
@@ -124,22 +124,22 @@ def test_point_to_point_and_host_prefixes_are_accepted(text: str) -> None:
 
 
 @given(st.ip_addresses(), st.integers(0, 128))
-def test_address_check_handles_any_address(address: object, length: int) -> None:
+def test_address_validation_never_raises(address: object, length: int) -> None:
     interface = ip_interface(f"{address}/{min(length, 32) if ':' not in str(address) else length}")
     assert isinstance(addressing.address_fault(interface), str)
-    rules.check(vip(str(interface)), PORTS)
+    rules.check(build_virtual_ip(str(interface)), PORTS)
 
 
 def test_virtual_ip_is_required_and_must_not_be_an_own_address() -> None:
     assert finding_keys(replace(GOOD, virtual_ips=())) == {"virtual_ips.0.address": "virtual_ip_missing"}
-    assert finding_keys(vip("10.0.0.2/24")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
-    assert finding_keys(vip("2001:db8::2/64")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
+    assert finding_keys(build_virtual_ip("10.0.0.2/24")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
+    assert finding_keys(build_virtual_ip("2001:db8::2/64")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
 
 
 def test_virtual_ip_must_be_in_its_ports_subnet_unless_off_subnet_is_set() -> None:
-    assert finding_keys(vip("10.1.0.5/24")) == {"virtual_ips.0.address": "off_subnet"}
-    assert finding_keys(vip("10.1.0.5/24", off_subnet=True)) == {}
-    assert finding_keys(vip("2001:db8:1::5/64")) == {"virtual_ips.0.address": "off_subnet"}
+    assert finding_keys(build_virtual_ip("10.1.0.5/24")) == {"virtual_ips.0.address": "off_subnet"}
+    assert finding_keys(build_virtual_ip("10.1.0.5/24", off_subnet=True)) == {}
+    assert finding_keys(build_virtual_ip("2001:db8:1::5/64")) == {"virtual_ips.0.address": "off_subnet"}
 
 
 def test_duplicate_virtual_ip_is_refused() -> None:
@@ -148,15 +148,15 @@ def test_duplicate_virtual_ip_is_refused() -> None:
 
 
 def test_ports_must_exist_on_both_gateways() -> None:
-    assert finding_keys(vip("10.0.0.5/24", "eth9"))["virtual_ips.0.port"] == "port_missing"
-    assert finding_keys(vip("10.0.0.5/24", "")) == {"virtual_ips.0.port": "port_missing"}
-    assert finding_keys(vip("10.0.0.5/24", "no/../port")) == {"virtual_ips.0.port": "port_missing"}
-    gone = replace(GOOD, links=(link("sync", "eth9", "10.9.0.1/24", "10.9.0.2/24"), BACKUP))
+    assert finding_keys(build_virtual_ip("10.0.0.5/24", "eth9"))["virtual_ips.0.port"] == "port_missing"
+    assert finding_keys(build_virtual_ip("10.0.0.5/24", "")) == {"virtual_ips.0.port": "port_missing"}
+    assert finding_keys(build_virtual_ip("10.0.0.5/24", "no/../port")) == {"virtual_ips.0.port": "port_missing"}
+    gone = replace(GOOD, links=(build_link("sync", "eth9", "10.9.0.1/24", "10.9.0.2/24"), BACKUP))
     assert finding_keys(gone) == {f"links.sync.{A}.port": "port_missing", f"links.sync.{B}.port": "port_missing"}
 
 
 def test_link_addresses_must_exist_on_their_ports() -> None:
-    other = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.9.0.9/24"),))
+    other = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "10.9.0.9/24"),))
     assert finding_keys(other) == {f"links.sync.{B}.address": "address_missing"}
     assert "Network settings" in rules.check(other, PORTS)[0].remedy
 
@@ -167,7 +167,7 @@ def test_a_sync_link_is_required() -> None:
 
 
 def test_links_must_end_on_exactly_the_two_gateways() -> None:
-    assert finding_keys(replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24"),))) == {
+    assert finding_keys(replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24"),))) == {
         f"links.sync.{B}.port": "link_end_missing"
     }
     alone = replace(GOOD, nodes=GOOD.nodes[:1])
@@ -175,29 +175,29 @@ def test_links_must_end_on_exactly_the_two_gateways() -> None:
 
 
 def test_links_use_different_ports_and_subnets() -> None:
-    same_port = replace(GOOD, links=(SYNC, link("backup", "sync0", "10.8.0.1/24", "10.8.0.2/24")))
+    same_port = replace(GOOD, links=(SYNC, build_link("backup", "sync0", "10.8.0.1/24", "10.8.0.2/24")))
     assert finding_keys(same_port)[f"links.backup.{A}.port"] == "same_port"
-    same_net = replace(GOOD, links=(SYNC, link("backup", "bak0", "10.9.0.11/16", "10.9.0.12/16")))
+    same_net = replace(GOOD, links=(SYNC, build_link("backup", "bak0", "10.9.0.11/16", "10.9.0.12/16")))
     assert finding_keys(same_net)[f"links.backup.{B}.address"] in ("same_subnet", "address_missing")
     assert "same_subnet" in {finding.key for finding in rules.check(same_net)}
 
 
 def test_mismatched_link_ends_are_reported() -> None:
-    mixed = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "2001:db8:9::2/64"),))
+    mixed = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "2001:db8:9::2/64"),))
     assert "link_family" in {finding.key for finding in rules.check(mixed)}
-    same = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.9.0.1/24"),))
+    same = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "10.9.0.1/24"),))
     assert "duplicate" in {finding.key for finding in rules.check(same)}
-    routed = replace(GOOD, links=(link("sync", "sync0", "10.9.0.1/24", "10.7.0.2/24"),))
+    routed = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "10.7.0.2/24"),))
     assert {finding.key: finding.blocking for finding in rules.check(routed)} == {"link_routed": False}
 
 
 def test_virtual_ip_on_a_link_port_gives_a_warning() -> None:
-    settings = vip("10.9.0.100/24", "sync0")
+    settings = build_virtual_ip("10.9.0.100/24", "sync0")
     assert finding_keys(settings, blocking=False) == {"virtual_ips.0.port": "virtual_ip_on_cable"}
 
 
 def test_same_network_on_two_ports_is_reported() -> None:
-    settings = vip("10.9.0.100/24", off_subnet=True)
+    settings = build_virtual_ip("10.9.0.100/24", off_subnet=True)
     assert finding_keys(settings) == {"virtual_ips.0.address": "subnet_overlap"}
 
 
@@ -221,7 +221,7 @@ def test_timing_values_are_checked_against_their_bounds(changed: Advanced, field
 
 
 @pytest.mark.parametrize("wait_s", [None, 0, 86400])
-def test_stale_wait_may_be_unlimited(wait_s: int | None) -> None:
+def test_stale_data_wait_time_may_be_unlimited(wait_s: int | None) -> None:
     wanted = replace(GOOD, advanced=Advanced(stale_wait_s=wait_s))
     assert finding_keys(wanted) == {}
     assert from_dict(to_dict(wanted)) == wanted
@@ -229,7 +229,7 @@ def test_stale_wait_may_be_unlimited(wait_s: int | None) -> None:
 
 def test_longest_heartbeat_interval_is_valid_with_a_matching_lease() -> None:
     assert finding_keys(replace(GOOD, advanced=Advanced(heartbeat_ms=1000, lease_s=4))) == {}
-    assert rules.detection_ms(GOOD) == 175
+    assert rules.compute_detection_ms(GOOD) == 175
 
 
 @pytest.mark.parametrize(
@@ -263,8 +263,8 @@ def test_node_names_and_ids_are_validated() -> None:
 
 
 def test_unreadable_addresses_of_a_port_are_left_out() -> None:
-    assert own_addresses({"addresses": ["junk", "10.0.0.1/24"]}) == [ip_interface("10.0.0.1/24")]
-    assert own_addresses({"addresses": []}) == []
+    assert parse_own_addresses({"addresses": ["junk", "10.0.0.1/24"]}) == [ip_interface("10.0.0.1/24")]
+    assert parse_own_addresses({"addresses": []}) == []
 
 
 def test_single_link_end_is_validated_before_joining() -> None:

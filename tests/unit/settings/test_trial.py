@@ -26,18 +26,18 @@ Wait = Callable[[float], None]
 
 @pytest.fixture
 def wait(monkeypatch: pytest.MonkeyPatch) -> Wait:
-    """Stop the trial's clock, and return what lets time pass."""
+    """Freeze the trial's clock, and return a function that advances it."""
     now = [clock.boot_time_s()]
     for module in (clock, trial):
         monkeypatch.setattr(module, "boot_time_s", lambda: now[0])
     return lambda seconds: now.__setitem__(0, now[0] + seconds)
 
 
-def save(gateway: Gateway, boot_hold_s: int = NEW, **how: Any) -> dict[str, Any]:
+def save(gateway: Gateway, boot_hold_s: int = NEW, **options: Any) -> dict[str, Any]:
     current = gateway.service.settings()
     current["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
     with user.acting("anna"):
-        return gateway.service.propose(current["settings"], current["revision"], **how)
+        return gateway.service.propose(current["settings"], current["revision"], **options)
 
 
 def run_trial_job(*gateways: Gateway) -> None:
@@ -62,7 +62,7 @@ def both_have_boot_hold(world: World, boot_hold_s: int) -> bool:
 
 
 @pytest.mark.parametrize("saver", "AB")
-def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, saver: str) -> None:
+def test_unconfirmed_settings_are_reverted_on_both_gateways(world: World, wait: Wait, saver: str) -> None:
     answer = save(world.gateways[saver], confirm_within_s=60)
     expected = {"revision": answer["revision"], "left_s": 60, "user": "anna", "on_both": True}
     assert expected.items() <= waiting(world.a).items()
@@ -85,7 +85,7 @@ def test_unconfirmed_settings_are_reverted_on_both(world: World, wait: Wait, sav
 
 
 @pytest.mark.parametrize("where", "AB")
-def test_a_confirmation_on_either_gateway_counts(world: World, wait: Wait, where: str) -> None:
+def test_settings_can_be_confirmed_on_either_gateway(world: World, wait: Wait, where: str) -> None:
     number = save(world.a, confirm_within_s=60)["revision"]
     with user.acting("bert"):
         for _ in range(2):
@@ -97,7 +97,7 @@ def test_a_confirmation_on_either_gateway_counts(world: World, wait: Wait, where
         assert [event["user"] for event in gateway.store.events() if event["kind"] == "settings_confirmed"] == ["bert"]
 
 
-def test_a_restart_of_both_agents_keeps_the_deadline(world: World, wait: Wait) -> None:
+def test_confirmation_deadline_survives_a_restart_of_both_agents(world: World, wait: Wait) -> None:
     save(world.a, confirm_within_s=60)
     wait(40)
     world.restart("A"), world.restart("B")
@@ -107,7 +107,7 @@ def test_a_restart_of_both_agents_keeps_the_deadline(world: World, wait: Wait) -
     assert hold_s(world.a) == hold_s(world.b) == FORMER
 
 
-def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
+def test_passive_gateway_reverts_settings_after_booting_with_its_clock_set_back(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     save(world.a, confirm_within_s=60)
@@ -119,7 +119,9 @@ def test_a_passive_gateway_that_boots_with_its_clock_set_back_reverts(
     assert world.b.agent.get(Trials).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
-def test_update_of_the_first_trial_does_not_end_the_second(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_update_of_an_earlier_settings_trial_does_not_end_the_next_trial(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     save(world.a, confirm_within_s=60)
     sync = world.a.agent.get(SettingsSync)
     commit = sync._commit
@@ -133,7 +135,7 @@ def test_update_of_the_first_trial_does_not_end_the_second(world: World, monkeyp
     assert waiting(world.a)["revision"] == waiting(world.b)["revision"] == answer["revision"]
 
 
-def test_gateways_that_are_cut_off_revert_alone_without_a_conflict(world: World, wait: Wait) -> None:
+def test_partitioned_gateways_revert_independently_without_a_conflict(world: World, wait: Wait) -> None:
     save(world.a, confirm_within_s=60)
     world.cut = True
     wait(65)
@@ -158,7 +160,7 @@ def test_restarted_gateway_asks_its_peer_before_reverting(world: World, wait: Wa
     assert both_have_boot_hold(world, 10 if later_change else NEW)
 
 
-def test_passive_gateway_waits_for_an_active_peer_that_only_sends_heartbeats(
+def test_passive_gateway_delays_rollback_while_the_active_peer_only_sends_heartbeats(
     world: World, wait: Wait, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     peer = {"role": "active", "revision": save(world.a, confirm_within_s=60)["revision"]}
@@ -189,7 +191,7 @@ def test_trial_survives_a_crash_of_the_saving_agent_at_any_step(world: World, wa
     assert both_have_boot_hold(world, FORMER)
 
 
-def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> None:
+def test_returning_peer_learns_that_the_settings_are_unconfirmed(world: World, wait: Wait) -> None:
     world.cut = True
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     world.cut = False
@@ -200,7 +202,7 @@ def test_a_peer_that_was_away_learns_of_the_trial(world: World, wait: Wait) -> N
     assert world.b.service.settings()["user"] == world.b.store.events()[0]["user"] == "anna"
 
 
-def test_peer_without_trials_gets_the_rollback_as_a_revision(world: World, wait: Wait) -> None:
+def test_peer_without_trial_support_gets_the_rollback_as_a_revision(world: World, wait: Wait) -> None:
     del world.b.agent.rpc._handlers["trial"]
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
@@ -217,7 +219,7 @@ def test_save_without_a_confirmation_time_is_permanent(world: World, wait: Wait,
     assert both_have_boot_hold(world, boot_hold_s)
 
 
-def test_a_refused_second_change_leaves_the_first_on_trial(world: World, wait: Wait) -> None:
+def test_refused_second_change_leaves_the_first_change_unconfirmed(world: World, wait: Wait) -> None:
     save(world.a, confirm_within_s=60)
     world.a.heartbeat.refuse = "The kernel refused."
     with pytest.raises(ClusterError):
@@ -270,7 +272,7 @@ def test_revert_restores_the_former_settings_at_once(world: World) -> None:
 
 
 @pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
-def test_an_unreadable_trial_of_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
+def test_malformed_trial_message_from_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
     with pytest.raises(ClusterError, match="cannot be read"):
         world.a.agent.rpc.ask("trial", **junk)
 

@@ -11,7 +11,7 @@ from tests.unit.gateways import Gateway, World
 REQUESTED = f"Became active in term 2: {reasons.REQUESTED}"
 
 
-def user_of(gateway: Gateway, kind: str, text: str) -> str:
+def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
     """Store an event as the heartbeat loop's writer does, without a user."""
     gateway.store.store_event(kind, "info", text, [])
     return gateway.store.events()[0]["user"]
@@ -30,15 +30,19 @@ def test_revision_and_its_events_record_the_user(world: World) -> None:
 def test_failover_events_record_the_user_once(world: World, requester: str) -> None:
     with user.acting("anna"):
         world.gateways[requester].service.failover()
-    assert user_of(world.a, "passive", REQUESTED) == user_of(world.b, "active", REQUESTED) == "anna"
-    assert user_of(world.b, "active", REQUESTED) == ""
+    assert (
+        store_event_and_read_user(world.a, "passive", REQUESTED)
+        == store_event_and_read_user(world.b, "active", REQUESTED)
+        == "anna"
+    )
+    assert store_event_and_read_user(world.b, "active", REQUESTED) == ""
 
 
 def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> None:
     with user.acting("anna"):
         world.a.service.maintenance(True)
-    assert user_of(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
-    assert user_of(world.a, "maintenance", "Maintenance has begun") == "anna"
+    assert store_event_and_read_user(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
+    assert store_event_and_read_user(world.a, "maintenance", "Maintenance has begun") == "anna"
 
 
 @pytest.mark.parametrize(

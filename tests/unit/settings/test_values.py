@@ -36,7 +36,7 @@ class Reply(TypedDict):
     left_s: NotRequired[float | None]
 
 
-def test_a_value_is_read_as_it_was_written():
+def test_typed_value_survives_a_json_round_trip():
     server = Server(ip_address("2001:db8::1"), "secret", b"\1", (80,))
     assert write(server) == {"address": "2001:db8::1", "password": "secret", "key": "01", "ports": [80]}
     assert read(Server, write(server)) == server
@@ -90,7 +90,7 @@ def test_data_of_another_type_or_out_of_bounds_is_refused(hint, data):
 
 @pytest.mark.parametrize("address", ["10.0.0.1", "10.0.0.01", "10.1", "0x0a.0.0.1", "10.0.0.1 ", "::1", "١.0.0.1"])
 @pytest.mark.parametrize("prefix", ["", "/", "/24", "/024", "/33", "/+8", "/255.255.0.0", "/8/8"])
-def test_an_interface_is_read_as_the_standard_library_does(address, prefix):
+def test_ip_interface_parsing_matches_the_standard_library(address, prefix):
     try:
         expected = ip_interface(address + prefix)
     except ValueError:
@@ -100,7 +100,7 @@ def test_an_interface_is_read_as_the_standard_library_does(address, prefix):
         assert read(Interface, address + prefix) == expected
 
 
-def test_an_error_names_the_field_but_not_its_text():
+def test_validation_error_names_the_field_but_not_its_value():
     with pytest.raises(ValueError, match=r"^servers: 0: password: expected") as refused:
         read(Reply, {"servers": [{"address": None, "password": "secret\n"}]})
     assert "secret" not in str(refused.value)

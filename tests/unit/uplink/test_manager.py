@@ -27,17 +27,17 @@ NO_UPLINK = Trace({Step.ROUTE: False})
 PORTAL = Trace({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
 
 
-def failing(*steps: Step) -> Trace:
+def build_failing_trace(*steps: Step) -> Trace:
     return Trace({step: step not in steps for step in WORKING}, "wan0")
 
 
 class Gateway:
-    """A manager, with the cluster, the kernel and the peer around it."""
+    """An uplink manager with a fake cluster, kernel and peer."""
 
     def __init__(self, role, settings=SETTINGS):
         self.role = role
         self.settings = settings
-        self.result = failing()
+        self.result = build_failing_trace()
         self.dead_ports = set()
         self.is_ill = False
         self.repaired = []
@@ -114,15 +114,15 @@ def pair(monkeypatch):
 @pytest.mark.parametrize("step", WORKING)
 def test_fault_only_on_the_active_gateway_is_reported_as_unhealthy(pair, step):
     pair.run(1)
-    pair.a.result = failing(step)
+    pair.a.result = build_failing_trace(step)
     pair.run()
     assert pair.a.is_ill
     assert pair.a.alarms().startswith("Guests on lan0 are not served")
     assert not pair.b.alarms()
 
 
-def test_three_failures_in_a_row_are_no_fault(pair):
-    for pair.a.result in (failing(), failing(Step.REPLY)) * 3:
+def test_three_consecutive_failed_traces_do_not_count_as_a_fault(pair):
+    for pair.a.result in (build_failing_trace(), build_failing_trace(Step.REPLY)) * 3:
         pair.run(3)
         assert not pair.a.alarms()
     assert not pair.was_ill
@@ -130,24 +130,24 @@ def test_three_failures_in_a_row_are_no_fault(pair):
 
 def test_fault_on_both_gateways_raises_an_alarm_but_causes_no_failover(pair):
     pair.run(1)
-    pair.a.result = pair.b.result = failing(Step.ROUTER)
+    pair.a.result = pair.b.result = build_failing_trace(Step.ROUTER)
     pair.run()
     assert "does not answer" in pair.a.alarms()
-    pair.b.result = failing()
+    pair.b.result = build_failing_trace()
     pair.run(1)
-    pair.a.result = failing()
+    pair.a.result = build_failing_trace()
     pair.run()
     assert not pair.was_ill
     assert not pair.a.alarms()
 
 
-def test_a_fault_of_the_passive_gateway_fails_its_proof_until_it_is_mended(pair):
+def test_fault_on_the_passive_gateway_fails_readiness_until_it_is_repaired(pair):
     pair.run(1)
-    pair.b.result = failing(Step.NAT)
+    pair.b.result = build_failing_trace(Step.NAT)
     pair.run()
     assert not pair.b.proof().holds
     assert "without NAT" in pair.b.alarms()
-    pair.b.result = failing()
+    pair.b.result = build_failing_trace()
     pair.run(1)
     assert pair.b.proof().holds
     assert pair.b.repaired == [("lan0", "wan0")]
@@ -162,26 +162,26 @@ def test_site_that_blocks_test_packets_has_no_alarm(pair, result, text):
     assert text in pair.b.proof().text
 
 
-def test_a_portal_that_is_switched_on_later_is_no_fault(pair):
+def test_captive_portal_enabled_later_does_not_count_as_a_fault(pair):
     pair.run()
-    # without an address it captures nothing
+    # The passive gateway has no address, so its portal captures no web request.
     pair.a.result = PORTAL
-    pair.b.result = failing(Step.FORWARD)
+    pair.b.result = build_failing_trace(Step.FORWARD)
     pair.run()
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
     assert not pair.was_ill
 
 
-def test_web_proxy_enabled_later_is_no_fault_and_hides_none(pair):
+def test_web_proxy_enabled_later_neither_causes_nor_hides_a_fault(pair):
     pair.run()
-    pair.a.result = replace(failing(), captures_web=True)
-    pair.b.result = failing(Step.TCP)
+    pair.a.result = replace(build_failing_trace(), captures_web=True)
+    pair.b.result = build_failing_trace(Step.TCP)
     del pair.a.result.results[Step.TCP]
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
     assert not pair.was_ill
-    pair.b.result = failing(Step.FORWARD)
+    pair.b.result = build_failing_trace(Step.FORWARD)
     pair.run()
     assert not pair.b.proof().holds
 
@@ -190,23 +190,23 @@ def test_rules_may_differ_by_role_if_the_firmware_has_hooks(pair):
     pair.declare_services()
     for _ in range(3):
         for gateway in (pair.a, pair.b):
-            gateway.result = failing() if gateway.role == "active" else failing(Step.FORWARD)
+            gateway.result = build_failing_trace() if gateway.role == "active" else build_failing_trace(Step.FORWARD)
         pair.run()
         assert not pair.a.alarms() + pair.b.alarms()
         pair.fail_over()
 
 
-def test_a_gateway_that_reboots_with_a_fault_learns_from_its_peer_what_to_expect(pair):
+def test_rebooted_gateway_detects_its_fault_from_the_peers_results(pair):
     pair.run()
     pair.b.restart()
-    pair.b.result = failing(Step.REPLY)
+    pair.b.result = build_failing_trace(Step.REPLY)
     pair.run()
     assert "does not get through" in pair.b.alarms()
 
 
-def test_change_on_both_gateways_is_accepted_after_both_restart(pair):
+def test_failure_on_both_gateways_is_accepted_as_normal_after_both_restart(pair):
     pair.run()
-    pair.a.result = pair.b.result = failing(Step.NAT)
+    pair.a.result = pair.b.result = build_failing_trace(Step.NAT)
     for gateway in (pair.a, pair.b):
         pair.run()
         assert gateway.alarms()
@@ -217,11 +217,11 @@ def test_change_on_both_gateways_is_accepted_after_both_restart(pair):
 
 def test_fault_that_follows_the_active_role_causes_one_failover(pair):
     pair.run()
-    pair.a.result = failing(Step.FORWARD)
+    pair.a.result = build_failing_trace(Step.FORWARD)
     pair.run()
     pair.fail_over()
-    pair.a.result = failing()
-    pair.b.result = failing(Step.FORWARD)
+    pair.a.result = build_failing_trace()
+    pair.b.result = build_failing_trace(Step.FORWARD)
     pair.run(1)
     pair.was_ill = False
     pair.run(1000)
@@ -229,29 +229,29 @@ def test_fault_that_follows_the_active_role_causes_one_failover(pair):
     assert not pair.was_ill
 
 
-def test_a_peer_without_an_uplink_is_not_better(pair):
+def test_peer_without_an_uplink_does_not_count_as_healthier(pair):
     pair.declare_services()
     pair.b.result = NO_UPLINK
     pair.run()
-    pair.a.result = failing(Step.CARRIER)
+    pair.a.result = build_failing_trace(Step.CARRIER)
     pair.run()
     assert not pair.was_ill
 
 
-def test_older_peer_causes_neither_a_failed_proof_nor_a_failover(pair):
+def test_older_peer_causes_neither_a_readiness_failure_nor_a_failover(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
 
     pair.a.send = pair.b.send = refuse
     pair.run()
-    pair.a.result = failing(Step.CARRIER)
+    pair.a.result = build_failing_trace(Step.CARRIER)
     pair.run()
     assert pair.b.proof().holds
     assert pair.a.alarms()
     assert not pair.was_ill
 
 
-def test_nothing_is_proven_after_a_change_of_role_until_it_is_traced(pair):
+def test_uplink_readiness_is_unproven_after_a_role_change_until_the_next_trace(pair):
     pair.run()
     pair.fail_over()
     assert pair.a.proof().observed_at is None
@@ -259,7 +259,7 @@ def test_nothing_is_proven_after_a_change_of_role_until_it_is_traced(pair):
     assert pair.a.proof().observed_at == pair.now
 
 
-def test_each_port_has_a_proof(pair):
+def test_each_port_has_a_readiness_proof(pair):
     networks = tuple(Network(ip_interface(f"10.{number}.0.1/16"), f"lan{number}") for number in range(1, 12))
     pair.b.settings = replace(SETTINGS, networks=networks)
     pair.b.dead_ports = {"lan11"}
@@ -282,27 +282,27 @@ def test_a_malformed_report_is_refused(pair):
 @pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
 def test_fault_in_rules_of_the_active_role_ends_after_a_failover(pair, step):
     pair.declare_services()
-    pair.b.result = failing(step)
+    pair.b.result = build_failing_trace(step)
     pair.run()
-    pair.a.result = failing(step)
+    pair.a.result = build_failing_trace(step)
     pair.run()
     assert pair.a.alarms()
     for _ in range(2):
         pair.fail_over()
         active, passive = (pair.a, pair.b) if pair.a.role == "active" else (pair.b, pair.a)
-        active.result = failing()
-        passive.result = failing(step)
+        active.result = build_failing_trace()
+        passive.result = build_failing_trace(step)
         pair.run()
         assert passive.proof().holds
         assert not pair.a.alarms() + pair.b.alarms()
 
 
-@pytest.mark.parametrize(("services", "passive_result"), [(("any",), failing()), ((), PORTAL)])
+@pytest.mark.parametrize(("services", "passive_result"), [(("any",), build_failing_trace()), ((), PORTAL)])
 def test_lasting_fault_is_still_reported_on_the_former_active_gateway(pair, services, passive_result):
     pair.declare_services(bool(services))
     pair.b.result = passive_result
     pair.run()
-    pair.a.result = failing(Step.REPLY)
+    pair.a.result = build_failing_trace(Step.REPLY)
     pair.run()
     pair.fail_over()
     pair.run()
@@ -310,7 +310,7 @@ def test_lasting_fault_is_still_reported_on_the_former_active_gateway(pair, serv
     assert "could not serve" in pair.a.alarms()
 
 
-def test_a_passive_gateway_that_never_forwarded_fails_despite_hooks(pair):
+def test_passive_gateway_that_never_forwarded_fails_readiness_despite_hooks(pair):
     pair.declare_services()
     pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
     pair.run(12)
@@ -325,8 +325,10 @@ def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
     assert not pair.a.alarms() + pair.b.alarms()
 
 
-@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "does not route"), (failing(Step.NAT), "without NAT")])
-def test_proof_names_steps_that_only_the_active_gateway_has_passed(pair, result, text):
+@pytest.mark.parametrize(
+    ("result", "text"), [(NO_UPLINK, "does not route"), (build_failing_trace(Step.NAT), "without NAT")]
+)
+def test_readiness_text_names_steps_that_only_the_active_gateway_has_passed(pair, result, text):
     pair.declare_services()
     pair.b.result = result
     pair.run()
@@ -335,20 +337,22 @@ def test_proof_names_steps_that_only_the_active_gateway_has_passed(pair, result,
     assert "only a failover can test it" in pair.b.proof().text
 
 
-@pytest.mark.parametrize("result", [failing(Step.FORWARD, Step.NAT, Step.REPLY), failing(Step.REPLY), PORTAL])
-def test_the_proof_names_a_portal_only_if_one_was_met(pair, result):
+@pytest.mark.parametrize(
+    "result", [build_failing_trace(Step.FORWARD, Step.NAT, Step.REPLY), build_failing_trace(Step.REPLY), PORTAL]
+)
+def test_readiness_text_mentions_a_captive_portal_only_if_one_was_detected(pair, result):
     pair.a.result = pair.b.result = result
     pair.run()
     assert ("captive portal" in pair.b.proof().text) == result.portal
 
 
 @pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
-def test_rules_only_for_the_macvlan_are_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
+def test_macvlan_only_rules_cause_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
     monkeypatch.setattr(manager, "read_references", lambda: [named])
     monkeypatch.setattr(manager, "left_behind", lambda names, old, _new: [name for name in names if name == old])
     virtual_ips = (replace(SETTINGS.virtual_ips[0], virtual_mac=True),)
     pair.a.settings = pair.b.settings = replace(SETTINGS, virtual_ips=virtual_ips)
-    pair.b.result = failing(Step.FORWARD)
+    pair.b.result = build_failing_trace(Step.FORWARD)
     pair.run()
     assert pair.b.proof().holds == (named == "vm-lan0")
     assert bool(pair.b.alarms()) == (named == "lan0")
