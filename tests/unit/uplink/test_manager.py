@@ -349,7 +349,9 @@ def test_readiness_text_mentions_a_captive_portal_only_if_one_was_detected(pair,
 @pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
 def test_macvlan_only_rules_cause_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
     monkeypatch.setattr(manager, "read_references", lambda: [named])
-    monkeypatch.setattr(manager, "left_behind", lambda names, old, _new: [name for name in names if name == old])
+    monkeypatch.setattr(
+        manager, "find_broken_references", lambda names, old, _new: [name for name in names if name == old]
+    )
     virtual_ips = (replace(SETTINGS.virtual_ips[0], virtual_mac=True),)
     pair.a.settings = pair.b.settings = replace(SETTINGS, virtual_ips=virtual_ips)
     pair.b.result = build_failing_trace(Step.FORWARD)
