@@ -83,7 +83,9 @@ def _restart(within_s: int | None) -> Output:
     timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
     status = _wait_for_new_agent(requested_at, timeout_s)
     deadline = time.monotonic() + timeout_s
-    while awaits_app(status) and time.monotonic() < deadline:  # the next command must not meet a second restart
+    while (
+        awaits_app(status) and time.monotonic() < deadline
+    ):  # wait, so that no second restart interrupts the next command
         status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
     if awaits_app(status):
         echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
@@ -139,7 +141,7 @@ def make_state_dir(state_dir: Path) -> None:
 
 
 def prepare_start(info: ScriptInfo) -> bool:
-    """Note the environment before the app changes it. Return whether the app may be left to :func:`run_agent`."""
+    """Save the environment before the app changes it. Return whether :func:`run_agent` may load the app later."""
     info.data[_ENVIRONMENT] = dict(os.environ)
     return REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)
 
@@ -164,7 +166,7 @@ def run_agent(info: ScriptInfo) -> NoReturn:
             loader = None
     config = config or _load_config(info, environment)
     command = (sys.executable, *sys.orig_argv[1:])
-    _become_agent(config, Launch(command, environment, config.variables, failure, loader))
+    _exec_agent(config, Launch(command, environment, config.variables, failure, loader))
 
 
 def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
@@ -180,7 +182,7 @@ def _make_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
         return Report(failure=host_app.describe_failure(error))
 
 
-def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:
+def _exec_agent(config: AppConfig, launch: Launch) -> NoReturn:
     make_state_dir(Path(config.agent.state_dir))
     descriptors = {
         CONFIG_FD: _write_memory_file(config.agent.to_json()),
@@ -192,7 +194,7 @@ def _become_agent(config: AppConfig, launch: Launch) -> NoReturn:
 
 
 def _write_memory_file(text: str) -> str:
-    """Return the descriptor of an anonymous file. Others could read a password in an argument or a variable."""
+    """Write to an in-memory file and return its descriptor. Arguments or the environment would expose passwords."""
     descriptor = file_io.memory_file("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "w", closefd=False) as file:
         file.write(text)
@@ -201,8 +203,8 @@ def _write_memory_file(text: str) -> str:
 
 
 def _reset_signals() -> None:
-    """Ignored and blocked signals survive exec: the agent could neither be stopped nor see its children exit."""
-    for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python itself ignores these
+    """Reset ignored and blocked signals. They survive exec, and the agent would miss SIGTERM and SIGCHLD."""
+    for number in signal.valid_signals() - {signal.SIGPIPE, signal.SIGXFSZ}:  # Python itself ignores these signals
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())

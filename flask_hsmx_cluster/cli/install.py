@@ -80,7 +80,7 @@ def check() -> Output:
 
     Run this as root.
     """
-    from ..installation import checks  # it loads the database's driver
+    from ..installation import checks  # imported late: it loads the database driver
 
     report = checks.check_machine()
     return Output(report.as_dict(), lambda _reply: _print_report(report), report.failed)

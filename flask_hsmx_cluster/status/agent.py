@@ -9,7 +9,7 @@ from ..core.node.manager import Manager
 from ..core.node.status import StatusReporter
 from ..pppoe import api as pppoe_api
 from ..services import api as services_api
-from .alarm_causes import AlarmContext, fold
+from .alarm_causes import AlarmContext, assign_root_causes
 from .next_step import next_step
 
 
@@ -32,7 +32,7 @@ class Diagnosis(Manager):
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
         }
-        return fold(alarms, context)
+        return assign_root_causes(alarms, context)
 
     def amend_status(self, status: Status) -> None:
         status["next_step"] = next_step(status)

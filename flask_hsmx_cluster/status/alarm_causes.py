@@ -26,7 +26,9 @@ CAUSES: Mapping[str, tuple[str, ...]] = {
     "data_behind": (*_ABSENCE, *_PEER_DATABASE_DOWN, *_PEER_NOT_APPLYING),
     "not_following": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN),
     "apply_stopped": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN, "not_following"),
-    **dict.fromkeys(_SCHEMA, ("not_following", "apply_stopped")),  # these name the difference and its remedy
+    **dict.fromkeys(
+        _SCHEMA, ("not_following", "apply_stopped")
+    ),  # schema alarms are more specific, and have the remedy
     "database": ("database_lost", "database_read_only", "database_disk", "database_restored"),
     "data_problem": ("database",),
     "database_commit_mode": (*_DATABASE_DOWN, "database_configuration", "database_disk"),
@@ -40,21 +42,21 @@ CAUSES: Mapping[str, tuple[str, ...]] = {
     "service_*": ("services",),
     "hooks_*": ("services", "app_not_loaded"),
 }
-#: What needs the sync link or the backup link, on either gateway.
+#: The alarms that a failed sync link or backup link can cause, on either gateway.
 NEEDS_CABLE = ("degraded", "data_behind", "not_following", "apply_stopped", "files_failed_*", "files_behind_*")
-#: The faults of an interface, by the first words of their keys. Each follows from those before it.
+#: The faults of an interface, by alarm key prefix. An earlier fault can cause each later one.
 PORT_FAULTS = ("missing", "carrier", "enslaved", "unseen", "sysctl", "routing", "unreachable", "uplink")
-#: These stop all traffic on the interface.
+#: The faults that stop all traffic on the interface.
 _DEAD_PORT = ("missing", "carrier", "enslaved", "unseen")
-#: Maintenance explains every alarm of its gateway but these, which threaten the guests, the data or the cluster.
+#: The alarms that are never attributed to maintenance, because they threaten guests, data or the cluster.
 THREATS = (
     *("conflict_*", "stray", "other_router_*", "proxy_arp"),
     *("database_lost", "data_differs", "quarantine_*", "files_asks_*", "disk", "database_disk", "state_disk"),
     *("clone", "terms", "replaced", "settings_conflict", "rehearsal", "hold", "peer"),
 )
-#: What the active gateway reports because of the one in maintenance.
+#: The peer's alarms that the active gateway reports while the peer is in maintenance.
 _PEER_REPORTS_OF_MAINTENANCE = ("peer_data_behind", "peer_table_missing", "peer_column_missing")
-#: What maintenance causes on the active gateway, besides the reports of the other gateway's alarms.
+#: The active gateway's own alarms that the peer's maintenance can cause.
 PEER_MAINTENANCE = (
     *("peer", "restart", "path_*", "loss_*", "mtu_*", "degraded", "data_behind", "scopes_differ"),
     *("conntrack_sync", "conntrack_link", "settings_undelivered"),
@@ -66,7 +68,7 @@ class NamedRole(RoleStatus):
 
 
 class AlarmContext(TypedDict):
-    """The part of the status that the rules read."""
+    """The part of the status that is needed to find the root causes of alarms."""
 
     node: NamedRole
     peer: PeerStatus | None
@@ -75,31 +77,31 @@ class AlarmContext(TypedDict):
     pppoe: NotRequired[list[ConnectionStatus]]
 
 
-def fold(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
+def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
     """Return the alarms, each with the key of its root cause as ``cause``; None if it follows from no other.
 
-    An alarm never hides under a milder one, unless that is planned. Maintenance is listed while it explains any.
+    A less severe alarm is never the cause, except for planned work. Maintenance is listed while it causes an alarm.
     """
-    alarms = _expect_resync(alarms, status)
+    alarms = _downgrade_restore_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
     direct = {key: _find_cause(alarm, by_key, status) for key, alarm in by_key.items()}
     planned = [by_key[key] for key, cause in direct.items() if cause is None and _is_due_to_maintenance(key, status)]
     if planned:
         direct |= {alarm["key"]: "maintenance" for alarm in planned}
-        alarms = [_maintenance_alarm(status, max(alarm["since_s"] for alarm in planned)), *alarms]
-    return [{**alarm, "cause": _find_root(alarm["key"], direct)} for alarm in alarms]
+        alarms = [_build_maintenance_alarm(status, max(alarm["since_s"] for alarm in planned)), *alarms]
+    return [{**alarm, "cause": _find_root_cause(alarm["key"], direct)} for alarm in alarms]
 
 
-def _expect_resync(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
-    """A passive gateway's restored database is unusable until its resync. That needs nobody, so it is a warning."""
+def _downgrade_restore_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
+    """Downgrade the alarm for a passive gateway's restored database to a warning: a resync repairs it by itself."""
     key = _PEER + "database" if status["node"]["role"] == "active" else "database"
     if not any(alarm["key"] == f"{key}_restored" for alarm in alarms):
         return alarms
     return [{**alarm, "severity": "warning"} if alarm["key"] == key else alarm for alarm in alarms]
 
 
-def _find_root(key: str, direct: Mapping[str, str | None]) -> str | None:
-    """Follow the direct causes to their end. Alarms that blame each other stay unfolded."""
+def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
+    """Follow the chain of causes to the root cause. Alarms whose causes form a cycle get none."""
     chain = [key]
     while (cause := direct.get(chain[-1])) is not None:
         if cause in chain:
@@ -110,7 +112,11 @@ def _find_root(key: str, direct: Mapping[str, str | None]) -> str | None:
 
 def _find_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
     key = alarm["key"]
-    for candidate in (*_listed_causes(key), *_port_causes(key, status), *_cable_causes(key, status["paths"])):
+    for candidate in (
+        *_look_up_causes(key),
+        *_find_port_causes(key, status),
+        *_find_cable_causes(key, status["paths"]),
+    ):
         cause = by_key.get(candidate)
         if cause is None or candidate == key:
             continue
@@ -119,71 +125,71 @@ def _find_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: A
     return None
 
 
-def _listed_causes(key: str) -> Iterator[str]:
+def _look_up_causes(key: str) -> Iterator[str]:
     for pattern, causes in CAUSES.items():
         if fnmatchcase(key, pattern):
             yield from causes
         elif fnmatchcase(key, _PEER + pattern):
-            yield from (_key_on_peer(cause) for cause in causes if cause not in _ABSENCE)
+            yield from (_toggle_peer_prefix(cause) for cause in causes if cause not in _ABSENCE)
 
 
-def _key_on_peer(key: str) -> str:
+def _toggle_peer_prefix(key: str) -> str:
     return key.removeprefix(_PEER) if key.startswith(_PEER) else _PEER + key
 
 
-def _port_causes(key: str, status: AlarmContext) -> Iterator[str]:
+def _find_port_causes(key: str, status: AlarmContext) -> Iterator[str]:
     """Yield the faults of the interface or check that an alarm is about."""
     kind, _, name = key.partition("_")
     if kind in PORT_FAULTS:
-        yield from _keys_for_port(PORT_FAULTS[: PORT_FAULTS.index(kind)], name)
+        yield from _list_port_alarm_keys(PORT_FAULTS[: PORT_FAULTS.index(kind)], name)
     elif key.startswith("own_address_"):
-        yield from _keys_for_port(("missing", "enslaved", "sysctl"), key.removeprefix("own_address_"))
+        yield from _list_port_alarm_keys(("missing", "enslaved", "sysctl"), key.removeprefix("own_address_"))
     elif kind == "advertise":
-        yield from _keys_for_port((*_DEAD_PORT, "sysctl"), name)
+        yield from _list_port_alarm_keys((*_DEAD_PORT, "sysctl"), name)
     elif kind in ("path", "loss", "mtu"):
-        yield from _link_causes(kind, name, status["paths"])
+        yield from _find_link_causes(kind, name, status["paths"])
     elif kind in ("guests", "standby"):
         services = status.get("services")
-        yield from _guest_check_causes(name, services.get("guest_checks", ()) if services else ())
+        yield from _find_guest_check_causes(name, services.get("guest_checks", ()) if services else ())
     elif kind == "pppoe":
-        yield from _keys_for_port(_DEAD_PORT, _port_of(name, status.get("pppoe", ())))
+        yield from _list_port_alarm_keys(_DEAD_PORT, _find_port_by_name(name, status.get("pppoe", ())))
 
 
-def _guest_check_causes(name: str, checks: Sequence[GuestCheckStatus]) -> Iterator[str]:
+def _find_guest_check_causes(name: str, checks: Sequence[GuestCheckStatus]) -> Iterator[str]:
     for check in (check for check in checks if check["name"] == name):
-        yield from _keys_for_port(_DEAD_PORT, check["port"])
+        yield from _list_port_alarm_keys(_DEAD_PORT, check["port"])
         if check.get("kind") == "portal":
             yield from _DATABASE_DOWN
         elif check.get("kind") == "uplink":
-            yield from _keys_for_port(("unreachable", "uplink"), check["port"])
+            yield from _list_port_alarm_keys(("unreachable", "uplink"), check["port"])
 
 
-def _link_causes(kind: str, name: str, paths: Sequence[PathStatus]) -> Iterator[str]:
-    """Several paths may share a cable. The first one speaks for it."""
-    port = _port_of(name, paths)
-    yield from _keys_for_port((*_DEAD_PORT, "peer_carrier", "peer_unseen"), port)
+def _find_link_causes(kind: str, name: str, paths: Sequence[PathStatus]) -> Iterator[str]:
+    """Yield the causes of a link alarm. If several paths share a cable, the first path's alarm is the cause."""
+    port = _find_port_by_name(name, paths)
+    yield from _list_port_alarm_keys((*_DEAD_PORT, "peer_carrier", "peer_unseen"), port)
     names = [path["name"] for path in paths if path["port"] == port]
     earlier = names[: names.index(name)] if name in names else []
     yield from (f"path_{other}" for other in (earlier if kind == "path" else names))
     yield from (f"{kind}_{other}" for other in earlier)
 
 
-def _cable_causes(key: str, paths: Sequence[PathStatus]) -> Iterator[str]:
+def _find_cable_causes(key: str, paths: Sequence[PathStatus]) -> Iterator[str]:
     is_cut = all(path["state"] == "down" for path in paths if path["kind"] in ("sync", "backup"))
-    if is_cut and _matches(key.removeprefix(_PEER), NEEDS_CABLE):
+    if is_cut and _matches_any_pattern(key.removeprefix(_PEER), NEEDS_CABLE):
         yield "path_sync"
 
 
-def _keys_for_port(kinds: Sequence[str], port: str) -> list[str]:
+def _list_port_alarm_keys(kinds: Sequence[str], port: str) -> list[str]:
     return [f"{kind}_{port}" for kind in kinds]
 
 
-def _port_of(name: str, rows: Sequence[PathStatus | ConnectionStatus]) -> str:
+def _find_port_by_name(name: str, rows: Sequence[PathStatus | ConnectionStatus]) -> str:
     return next((row["port"] for row in rows if row["name"] == name), "")
 
 
 def _is_due_to_maintenance(key: str, status: AlarmContext) -> bool:
-    """Maintenance explains an alarm only while the other gateway serves."""
+    """Return whether maintenance causes an alarm. It does so only while the other gateway is active."""
     node = status["node"]
     peer = status["peer"]
     if peer is None or (node["role"] == "active") == (peer["role"] == "active"):
@@ -191,18 +197,18 @@ def _is_due_to_maintenance(key: str, status: AlarmContext) -> bool:
     if peer["role"] == "active":
         return node["maintenance_left_s"] is not None and _may_result_from_maintenance(key)
     is_reported = key.startswith(_PEER) and _may_result_from_maintenance(key.removeprefix(_PEER))
-    return bool(peer.get("maintenance")) and (is_reported or _matches(key, PEER_MAINTENANCE))
+    return bool(peer.get("maintenance")) and (is_reported or _matches_any_pattern(key, PEER_MAINTENANCE))
 
 
 def _may_result_from_maintenance(key: str) -> bool:
-    return key in _PEER_REPORTS_OF_MAINTENANCE if key.startswith(_PEER) else not _matches(key, THREATS)
+    return key in _PEER_REPORTS_OF_MAINTENANCE if key.startswith(_PEER) else not _matches_any_pattern(key, THREATS)
 
 
-def _matches(key: str, patterns: Sequence[str]) -> bool:
+def _matches_any_pattern(key: str, patterns: Sequence[str]) -> bool:
     return any(fnmatchcase(key, pattern) for pattern in patterns)
 
 
-def _maintenance_alarm(status: AlarmContext, since_s: float) -> AlarmStatus:
+def _build_maintenance_alarm(status: AlarmContext, since_s: float) -> AlarmStatus:
     node = status["node"]
     name = status["peer"]["name"] if status["peer"] and node["role"] == "active" else node["name"]
     return {

@@ -11,7 +11,7 @@ from ..core.values import named
 
 
 class GuaranteeJson(TypedDict):
-    """The longest time with no gateway, and with two gateways, on an address. None: as long as the fault lasts."""
+    """The longest outage and the longest split brain that a fault causes. None means until the fault ends."""
 
     fault: str
     title: str

@@ -35,12 +35,12 @@ class _NagiosCommand(Command):
             super().invoke(ctx)
         except click.ClickException as error:  # Flask does not find the app; its exit status 2 would mean "critical"
             if ctx.params["nagios_check"]:
-                nagios.report(nagios.Level.UNKNOWN, error.message)
+                nagios.print_and_exit(nagios.Level.UNKNOWN, error.message)
             raise
 
     def report_error(self, ctx: click.Context, error: ClusterError) -> None:
         if ctx.params["nagios_check"]:
-            nagios.report(nagios.Level.UNKNOWN, f"{error.message} {error.remedy}")
+            nagios.print_and_exit(nagios.Level.UNKNOWN, f"{error.message} {error.remedy}")
         super().report_error(ctx, error)
 
 
@@ -55,7 +55,7 @@ def status(nagios_check: bool) -> Output:
     """Show which gateway is active, and any alarms."""
     reply = send(GetStatus())
     if nagios_check:
-        nagios.report(*nagios.evaluate(reply))
+        nagios.print_and_exit(*nagios.evaluate_status(reply))
     return Output(reply, print_status)
 
 

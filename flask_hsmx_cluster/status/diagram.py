@@ -64,7 +64,7 @@ def draw_diagram(status: Status) -> Diagram:
     swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (node["name"].casefold(), node["id"])
     own_side = "right" if swapped else "left"
     other_side = "left" if swapped else "right"
-    holders = ((own_side, _own_addresses(status)), (other_side, _peer_addresses(status)))
+    holders = ((own_side, _list_own_addresses(status)), (other_side, _list_peer_addresses(status)))
     return {
         "here": _draw_gateway(node, node["maintenance_left_s"] is not None, own_side),
         "peer": _draw_gateway(peer, peer["maintenance"], other_side) if peer else None,
@@ -90,14 +90,16 @@ def _draw_network(status: Status) -> GuestNetwork:
     peer = status["peer"]
     virtual_ips = status["virtual_ips"]
     crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]
-    state = _combine_states(crossing) if crossing else _state_from_probes(virtual_ips)
+    state = _combine_states(crossing) if crossing else _derive_state_from_probes(virtual_ips)
     own_cut = _is_unplugged(status["node"])
-    peer_cut = peer is not None and (_is_unplugged(peer) or (peer["role"] == "unknown" and not _peer_addresses(status)))
+    peer_cut = peer is not None and (
+        _is_unplugged(peer) or (peer["role"] == "unknown" and not _list_peer_addresses(status))
+    )
     # If one end is cut, missing heartbeats say nothing about the network itself.
     if own_cut:
         state = "up" if peer is not None and peer["role"] == "active" and not peer_cut else "unknown"
     elif peer is not None and (peer_cut or peer["role"] == "unknown"):
-        state = _state_from_probes(virtual_ips)
+        state = _derive_state_from_probes(virtual_ips)
     return {
         "state": state,
         "own_state": "down" if own_cut else state,
@@ -110,11 +112,11 @@ def _is_unplugged(gateway: NodeStatus | PeerStatus) -> bool:
     return any(fault.get("key", "").startswith("no_carrier") for fault in gateway["health"])
 
 
-def _own_addresses(status: Status) -> list[str]:
+def _list_own_addresses(status: Status) -> list[str]:
     return [strip_prefix_length(vip["address"]) for vip in status["virtual_ips"] if vip["held"]]
 
 
-def _peer_addresses(status: Status) -> list[str]:
+def _list_peer_addresses(status: Status) -> list[str]:
     peer_is_active = status["peer"] is not None and status["peer"]["role"] == "active"
     return [
         strip_prefix_length(vip["address"])
@@ -160,7 +162,7 @@ def _combine_states(paths: Sequence[PathStatus]) -> str:
     return "down" if states == {"down"} else "unknown"
 
 
-def _state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
+def _derive_state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
     """Return the service network's state from the virtual IP probes, for when no heartbeats cross it."""
     readings = {vip["reading"] for vip in virtual_ips}
     if readings & {"held", "answered"}:

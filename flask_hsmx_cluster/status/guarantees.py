@@ -55,7 +55,7 @@ class Guarantee:
 
 
 def site_of(status: Status | None, settings: SettingsJson | None) -> Site:
-    """Return the parameters of the bounds: this cluster's, or the defaults."""
+    """Return the parameters from which the guarantees are computed: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
     if status is None:
         return Site(timing_of(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
@@ -90,7 +90,7 @@ def format_bound(seconds: float) -> str:
 
 
 def list_conditions(site: Site) -> list[str]:
-    """Return the assumptions behind the bounds."""
+    """Return the assumptions under which the guarantees hold."""
     return [
         _("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
         _("Only one fault occurs at a time. Each randomly lost frame adds a few milliseconds."),

@@ -38,17 +38,17 @@ def metrics_text(status: Status) -> str:
 
 
 def _collect_metrics(status: Status) -> Iterator[Metric]:
-    yield from _gateway_metrics(status)
-    yield from _alarm_metrics(status["alarms"])
-    yield from _path_metrics(status["paths"])
+    yield from _collect_gateway_metrics(status)
+    yield from _collect_alarm_metrics(status["alarms"])
+    yield from _collect_path_metrics(status["paths"])
     yield Metric(
         "virtual_ip_held",
         "Whether this gateway holds a virtual IP.",
         [({"address": vip["address"], "port": vip["port"]}, vip["held"]) for vip in status["virtual_ips"]],
     )
     if data := replication_api.STATUS.of(status):
-        yield from _data_metrics(data)
-    yield from _job_metrics(status["jobs"])
+        yield from _collect_data_metrics(data)
+    yield from _collect_job_metrics(status["jobs"])
     yield Metric(
         "events_total",
         "Counters of the heartbeat, such as messages and refusals.",
@@ -56,13 +56,13 @@ def _collect_metrics(status: Status) -> Iterator[Metric]:
         "counter",
     )
     if renewal := renewal_api.STATUS.of(status):
-        yield from _certificate_metrics(renewal)
+        yield from _collect_certificate_metrics(renewal)
     if arbiter := arbiter_api.STATUS.of(status):
-        yield from _arbiter_metrics(arbiter)
-    yield from _notification_metrics(notify_api.STATUS.of(status) or [])
+        yield from _collect_arbiter_metrics(arbiter)
+    yield from _collect_notification_metrics(notify_api.STATUS.of(status) or [])
 
 
-def _gateway_metrics(status: Status) -> Iterator[Metric]:
+def _collect_gateway_metrics(status: Status) -> Iterator[Metric]:
     node = status["node"]
     cluster = status["cluster"]
     readiness = status["readiness"]
@@ -71,14 +71,14 @@ def _gateway_metrics(status: Status) -> Iterator[Metric]:
     yield Metric(
         "role", "1 for the role that this gateway has.", [({"role": role}, node["role"] == role) for role in _ROLES]
     )
-    yield _single_gauge("role_seconds", "Time in the current role, s.", node["since_s"])
+    yield _make_single_gauge("role_seconds", "Time in the current role, s.", node["since_s"])
     yield Metric(
         "takeovers_total",
         "Takeovers in this cluster so far, by either gateway.",
         [({}, cluster.get("takeovers") if cluster else 0)],
         "counter",
     )
-    yield _single_gauge("ready", "Whether a failover would work now.", readiness["ready"])
+    yield _make_single_gauge("ready", "Whether a failover would work now.", readiness["ready"])
     yield Metric(
         "proven",
         "Whether a part that a failover depends on was recently seen working.",
@@ -87,18 +87,18 @@ def _gateway_metrics(status: Status) -> Iterator[Metric]:
             for proof in readiness.get("proofs", ())
         ],
     )
-    yield _single_gauge(
+    yield _make_single_gauge(
         "maintenance", "Whether this gateway is in maintenance.", node["maintenance_left_s"] is not None
     )
     if peer := status["peer"]:
-        yield _single_gauge(
+        yield _make_single_gauge(
             "peer_heard_seconds",
             "Time since the last heartbeat of the other gateway, s.",
             _to_seconds(peer["heard_ms"]),
         )
 
 
-def _alarm_metrics(alarms: list[AlarmStatus]) -> Iterator[Metric]:
+def _collect_alarm_metrics(alarms: list[AlarmStatus]) -> Iterator[Metric]:
     severities = [alarm["severity"] for alarm in alarms]
     yield Metric(
         "alarms",
@@ -117,7 +117,7 @@ def _alarm_metrics(alarms: list[AlarmStatus]) -> Iterator[Metric]:
     )
 
 
-def _path_metrics(paths: list[PathStatus]) -> Iterator[Metric]:
+def _collect_path_metrics(paths: list[PathStatus]) -> Iterator[Metric]:
     def gauge(name: str, description: str, read: Callable[[PathStatus], float | None]) -> Metric:
         return Metric(name, description, [({"path": path["name"]}, read(path)) for path in paths])
 
@@ -131,28 +131,30 @@ def _path_metrics(paths: list[PathStatus]) -> Iterator[Metric]:
     yield gauge("path_loss_ratio", "Heartbeats lost over a path, 0 to 1.", lambda path: path["loss_percent"] / 100)
 
 
-def _data_metrics(data: replication_api.DataStatus) -> Iterator[Metric]:
-    yield _single_gauge(
+def _collect_data_metrics(data: replication_api.DataStatus) -> Iterator[Metric]:
+    yield _make_single_gauge(
         "data_synchronous", "Whether writes are confirmed by both gateways.", bool(data.get("synchronous"))
     )
-    yield _single_gauge(
+    yield _make_single_gauge(
         "data_degraded_seconds",
         "How long writes have been confirmed by this gateway only, s.",
         data.get("degraded_since_s"),
     )
     if follower := data.get("follower"):
-        yield _single_gauge(
+        yield _make_single_gauge(
             "replication_lag_bytes", "WAL that the other gateway has not applied yet, bytes.", follower.get("lag_bytes")
         )
-        yield _single_gauge(
+        yield _make_single_gauge(
             "replication_kept_bytes", "WAL that is kept for the other gateway, bytes.", follower.get("kept_bytes")
         )
-        yield _single_gauge(
+        yield _make_single_gauge(
             "replication_brake_seconds",
             "Delay of each write while the other gateway catches up, s.",
             _to_seconds(follower.get("brake_ms")),
         )
-        yield _single_gauge("replication_streaming", "Whether the other gateway replicates.", follower.get("streaming"))
+        yield _make_single_gauge(
+            "replication_streaming", "Whether the other gateway replicates.", follower.get("streaming")
+        )
     yield Metric(
         "quarantine_waiting",
         "Changes that wait in quarantine.",
@@ -160,7 +162,7 @@ def _data_metrics(data: replication_api.DataStatus) -> Iterator[Metric]:
     )
 
 
-def _job_metrics(jobs: list[JobStatus]) -> Iterator[Metric]:
+def _collect_job_metrics(jobs: list[JobStatus]) -> Iterator[Metric]:
     def gauge(name: str, description: str, read: Callable[[JobStatus], float | None]) -> Metric:
         return Metric(name, description, [({"job": job["name"]}, read(job)) for job in jobs])
 
@@ -169,7 +171,7 @@ def _job_metrics(jobs: list[JobStatus]) -> Iterator[Metric]:
     yield gauge("job_failed", "Whether its last run has failed.", lambda job: str(job["result"]).startswith("failed"))
 
 
-def _certificate_metrics(renewal: renewal_api.RenewalStatus) -> Iterator[Metric]:
+def _collect_certificate_metrics(renewal: renewal_api.RenewalStatus) -> Iterator[Metric]:
     yield Metric(
         "certificate_expires_timestamp_seconds",
         "When a gateway's certificate ends, s since 1970.",
@@ -181,14 +183,14 @@ def _certificate_metrics(renewal: renewal_api.RenewalStatus) -> Iterator[Metric]
     )
 
 
-def _arbiter_metrics(arbiter: arbiter_api.ArbiterStatus) -> Iterator[Metric]:
-    yield _single_gauge("arbiter_answers", "Whether the arbiter answers this gateway.", arbiter["answers"])
-    yield _single_gauge(
+def _collect_arbiter_metrics(arbiter: arbiter_api.ArbiterStatus) -> Iterator[Metric]:
+    yield _make_single_gauge("arbiter_answers", "Whether the arbiter answers this gateway.", arbiter["answers"])
+    yield _make_single_gauge(
         "arbiter_granted", "Whether this gateway serves on the arbiter's grant alone.", arbiter["word"] == "granted"
     )
 
 
-def _notification_metrics(targets: list[notify_api.TargetStatus]) -> Iterator[Metric]:
+def _collect_notification_metrics(targets: list[notify_api.TargetStatus]) -> Iterator[Metric]:
     yield Metric(
         "notifications_waiting",
         "Notifications that wait to be sent.",
@@ -201,7 +203,7 @@ def _notification_metrics(targets: list[notify_api.TargetStatus]) -> Iterator[Me
     )
 
 
-def _single_gauge(name: str, description: str, value: float | None) -> Metric:
+def _make_single_gauge(name: str, description: str, value: float | None) -> Metric:
     return Metric(name, description, [({}, value)])
 
 
@@ -215,9 +217,9 @@ def _format_number(value: float) -> str:
 
 
 def _format_labels(labels: Mapping[str, str]) -> str:
-    pairs = ",".join(f'{key}="{_escape(value)}"' for key, value in labels.items())
+    pairs = ",".join(f'{key}="{_escape_label_value(value)}"' for key, value in labels.items())
     return f"{{{pairs}}}" if pairs else ""
 
 
-def _escape(value: str) -> str:
+def _escape_label_value(value: str) -> str:
     return str(value).replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")

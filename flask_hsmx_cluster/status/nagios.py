@@ -13,7 +13,7 @@ from . import text as status_text
 
 
 class Level(IntEnum):
-    """The exit statuses of a plugin."""
+    """The exit codes of a Nagios plugin."""
 
     OK = 0
     WARNING = 1
@@ -21,8 +21,8 @@ class Level(IntEnum):
     UNKNOWN = 3
 
 
-def evaluate(status: Status) -> tuple[Level, str]:
-    """Return the level of a status, and its text."""
+def evaluate_status(status: Status) -> tuple[Level, str]:
+    """Return the Nagios level and the message for a cluster status."""
     readiness = status["readiness"]
     causes = alarms.root_causes(status["alarms"])
     problems = [alarm["text"] for alarm in causes]
@@ -40,8 +40,8 @@ def _in_maintenance(status: Status) -> bool:
     return status["node"]["maintenance_left_s"] is not None or bool(status["peer"] and status["peer"]["maintenance"])
 
 
-def report(level: Level, text: str) -> NoReturn:
-    """Print the line and exit."""
-    line = " ".join(text.replace("|", "/").split())  # Nagios reads performance data after a bar
+def print_and_exit(level: Level, text: str) -> NoReturn:
+    """Print the Nagios status line, and exit with the level's code."""
+    line = " ".join(text.replace("|", "/").split())  # Nagios treats text after "|" as performance data
     echo(f"CLUSTER {level.name} - {line}")
     sys.exit(int(level))

@@ -10,13 +10,13 @@ from ..replication import api as replication_api
 
 #: A silent gateway may be rebooting. Replacing it is advised only after this time, s.
 REPLACE_DELAY_S = 600.0
-#: The alarms that a silent gateway explains, or that only its return can end.
+#: The alarms that an unreachable peer causes, or that clear only when the peer returns.
 _CAUSED_BY_SILENCE = frozenset({"peer", "degraded", "wal_kept", "stale", "data_differs"})
 _PEER_MAY_HAVE_MORE = frozenset({"stale", "data_differs", "database_restored"})
 
 
 def next_step(status: Status) -> str:
-    """Return the one action or topic that helps most now."""
+    """Return the action or alarm topic that the operator should attend to next."""
     node = status["node"]
     peer = status["peer"]
     causes = root_causes(status["alarms"])
@@ -29,7 +29,7 @@ def next_step(status: Status) -> str:
     if peer is None:
         return "pair"
     if peer["role"] == "unknown":
-        return _step_without_peer(status, peer)
+        return _choose_step_without_peer(status, peer)
     steps = {
         "conflict": status["cluster"]["conflict"],
         "end_maintenance": node["maintenance_left_s"] is not None,
@@ -38,13 +38,13 @@ def next_step(status: Status) -> str:
     }
     if step := next((name for name, needed in steps.items() if needed), None):
         return step
-    if _nodes_with_quarantine(status):
+    if _list_nodes_with_quarantine(status):
         return "quarantine"
     return next(iter(topics), "failover" if status["readiness"]["ready"] else "events")
 
 
-def _step_without_peer(status: Status, peer: PeerStatus) -> str:
-    """Return the next step while the other gateway is silent. Replacing it gives up whatever only it has."""
+def _choose_step_without_peer(status: Status, peer: PeerStatus) -> str:
+    """Return the advised step while the peer is unreachable. Replacing the peer loses its unreplicated data."""
     ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
     if "stale_wait" in ages:
         return "data"
@@ -54,17 +54,17 @@ def _step_without_peer(status: Status, peer: PeerStatus) -> str:
         return "reconnect"  # the virtual IP still answers, or this gateway is cut off itself
     for alarm in root_causes(status["alarms"]):
         if alarm["severity"] == "critical" and alarm["key"] not in _CAUSED_BY_SILENCE:
-            return topic_of(alarm["key"])  # the silent gateway may be the sound one
+            return topic_of(alarm["key"])  # the unreachable peer may be the healthy gateway
     if (renewal := renewal_api.STATUS.of(status)) and renewal["kind"]:
         return "certificates"  # the renewal asks for a reboot
     if peer.get("maintenance"):
         return "events"
-    has_quarantine = peer["id"] in _nodes_with_quarantine(status)
+    has_quarantine = peer["id"] in _list_nodes_with_quarantine(status)
     if has_quarantine or ages.keys() & _PEER_MAY_HAVE_MORE or status["node"]["role"] != "active":
         return "links"
     return "replace" if ages.get("peer", 0.0) >= REPLACE_DELAY_S else "links"
 
 
-def _nodes_with_quarantine(status: Status) -> set[str]:
+def _list_nodes_with_quarantine(status: Status) -> set[str]:
     data = replication_api.STATUS.of(status)
     return {gateway["node"] for gateway in data.get("quarantine", ()) if gateway["waiting"]} if data else set()

@@ -21,15 +21,15 @@ READY_POLL_INTERVAL_S = 0.25
 
 @rest.may_disconnect(FailOver)
 def failover_disconnects(request: FailOver, addresses: Collection[str]) -> bool:
-    return _will_move(addresses, request.force)
+    return _will_role_move(addresses, request.force)
 
 
 @rest.may_disconnect(SetMaintenance)
 def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str]) -> bool:
-    return request.on and _will_move(addresses, request.force)
+    return request.on and _will_role_move(addresses, request.force)
 
 
-def _will_move(addresses: Collection[str], force: bool) -> bool:
+def _will_role_move(addresses: Collection[str], force: bool) -> bool:
     status = send(GetStatus())
     if not moves_with_role(status, addresses) or not may_hand_over(status):
         return False  # the address stays, or the agent refuses

@@ -32,7 +32,7 @@ def print_status(status: Status) -> None:
     if status["cluster"] is not None:
         _print_summary(status)
         click.echo()
-    print_table([*_gateway_rows(status), *_network_rows(status), *_feature_rows(status)])
+    print_table([*_build_gateway_rows(status), *_build_network_rows(status), *_build_feature_rows(status)])
     _print_advice(status)
 
 
@@ -85,7 +85,7 @@ def _print_summary(status: Status) -> None:
         print_line(fault, "bad")
 
 
-def _gateway_rows(status: Status) -> Iterator[Row]:
+def _build_gateway_rows(status: Status) -> Iterator[Row]:
     gateways = list(filter(None, (status["node"], status["peer"])))
     split_brain = [gateway["role"] for gateway in gateways] == ["active", "active"]
     for label, gateway in zip(("This gateway", "Other gateway"), gateways, strict=False):
@@ -93,7 +93,7 @@ def _gateway_rows(status: Status) -> Iterator[Row]:
         yield Row(label, kind, f"{gateway['name']} ({describe_role(gateway['role']).lower()})")
 
 
-def _network_rows(status: Status) -> Iterator[Row]:
+def _build_network_rows(status: Status) -> Iterator[Row]:
     if status["cluster"] is None:
         return
     for vip in status["virtual_ips"]:
@@ -118,7 +118,7 @@ def _describe_path(path: PathStatus) -> str:
     return f"{summary} ({', '.join(details)})" if details else summary
 
 
-def _feature_rows(status: Status) -> Iterator[Row]:
+def _build_feature_rows(status: Status) -> Iterator[Row]:
     if (data := data_text.describe(status)) is not None:
         yield Row("Data", data.kind, f"{data.text} {data.remedy}".rstrip())
         details = (data.progress, *(f"{label}: {value}" for label, value in data.facts))

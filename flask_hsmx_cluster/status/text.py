@@ -67,7 +67,7 @@ def describe_headline(status: Status) -> str:
 
 
 def rate_condition(status: Status) -> Kind:
-    """Return the colour of the headline's lamp. It is green only if one gateway serves and nothing needs attention."""
+    """Return the status indicator's colour. It is green only if one gateway serves and nothing needs attention."""
     severities = {alarm["severity"] for alarm in root_causes(status["alarms"])}
     is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
     if not active_gateway(status) or is_split or "critical" in severities:
@@ -92,7 +92,9 @@ def list_details(status: Status) -> list[str]:
     if status["cluster"] is None:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
-    is_alarmed = any(alarm["key"] == "hold" for alarm in root_causes(status["alarms"]))  # its text is the phase
+    is_alarmed = any(
+        alarm["key"] == "hold" for alarm in root_causes(status["alarms"])
+    )  # this reason only repeats the phase
     phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
     return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
 
@@ -125,7 +127,7 @@ def _describe_other_gateway(status: Status) -> str:
 
 
 def list_faults(status: Status) -> list[str]:
-    """Return the health faults of both gateways that neither an alarm nor the answer about a failover names."""
+    """Return the health faults of both gateways that no alarm and no readiness text already shows."""
     proofs = status["readiness"].get("proofs", ())
     proof_names_passive = any(proof["key"] == "health" and proof["state"] == "failed" for proof in proofs)
     return [
@@ -146,7 +148,7 @@ def describe_readiness(status: Status) -> tuple[Kind, str]:
 
 
 def list_obstacles(status: Status) -> list[str]:
-    """Return why a failover would not work. Beside a critical or folded alarm, further reasons mostly repeat it."""
+    """Return the reasons why a failover would not work, omitting those that probably repeat an alarm."""
     reasons = [_(reason) for reason in status["readiness"]["reasons"]]
     is_explained = _has_critical_alarm(status) or any(alarm.get("cause") for alarm in status["alarms"])
     return reasons[:1] if is_explained else reasons
@@ -157,7 +159,7 @@ def _has_critical_alarm(status: Status) -> bool:
 
 
 def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
-    """Return a proof's line as the text before its subject, the subject, and the rest. The subject appears once."""
+    """Split a readiness proof's text into the part before its subject, the subject, and the rest."""
     subject = _(proof["subject"])
     text = _(proof["text"])
     if match := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
@@ -190,13 +192,13 @@ def plan_failover(status: Status) -> list[str]:
     return [
         _("%(giver)s releases %(addresses)s and becomes passive.", giver=giver, addresses=addresses),
         _("%(taker)s takes over %(addresses)s and becomes active.", taker=taker, addresses=addresses),
-        *_list_pauses(status),
+        *_list_interruptions(status),
         _("The cluster does not fail back automatically."),
     ]
 
 
-def _list_pauses(status: Status) -> Iterator[str]:
-    """Yield what guests notice of a failover. Only a rehearsal can tell how long it takes at this site."""
+def _list_interruptions(status: Status) -> Iterator[str]:
+    """Yield the interruptions that guests notice in a failover. Their duration depends on the site."""
     services = services_api.STATUS.of(status)
     yield _("Guests notice a short pause while the addresses move.")
     if replication_api.STATUS.of(status) is not None:

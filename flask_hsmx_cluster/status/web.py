@@ -21,10 +21,10 @@ from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.web import forms, handover, live
 from ..core.web.access import needs
-from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, topic_url
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, build_topic_url
 from ..core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
 from ..core.web.state import state
-from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, status_context
+from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, build_status_context
 from ..errors import AgentUnavailable, ClusterError
 from ..pppoe import api as pppoe_api
 from ..settings.api import GetSettings
@@ -36,7 +36,7 @@ from .next_step import next_step
 MAX_VERSION_AGE_S = 1.0
 _VERSION_CACHE_KEY = "hsmx_cluster.latest"
 
-#: What the templates call. Hosts override templates, so these names stay.
+#: The functions that templates call. Hosts override templates, so these names stay.
 _GUARANTEE_TEXT = SimpleNamespace(
     conditions=guarantees.list_conditions,
     limits=guarantees.list_limits,
@@ -44,7 +44,7 @@ _GUARANTEE_TEXT = SimpleNamespace(
 
 
 class RenderedParts(TypedDict):
-    """``page`` is the kind of page that the parts belong to."""
+    """The rendered HTML fragments of a status page. ``page`` is the kind of page that they belong to."""
 
     page: str
     parts: dict[str, str]
@@ -66,13 +66,13 @@ def register(blueprint: Blueprint) -> None:
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     handover.add_moving_addresses(_list_moving_addresses)
     add_menu_entry(MenuEntry(MenuSection(10, Sentence("Status")), 10, Sentence("Status"), "index"))
-    add_status_context(_status_context)
+    add_status_context(_build_template_context)
     add_status_parts("headline", "alarms", "diagram", "readiness", "virtual_ips", "actions", "notices", "inside")
     add_status_parts("plan_failover", "plan_maintenance", "plan_leave")
     add_status_parts("proofs", "paths", measured=True)
 
 
-def _status_context(status: Status) -> dict[str, object]:
+def _build_template_context(status: Status) -> dict[str, object]:
     """Return the template context of the parts that show the status."""
     return {
         "status": status,
@@ -81,7 +81,7 @@ def _status_context(status: Status) -> dict[str, object]:
         "preference": text.describe_preference(status),
         "active": active_gateway(status),
         "next_step": next_step(status),
-        "place": topic_url,
+        "place": build_topic_url,
         "alarms": [{**alarm, "topic": topic_of(alarm["key"])} for alarm in by_severity(status["alarms"])],
         "ticking": live.ticking,
         "may": may_administer(),
@@ -130,13 +130,13 @@ def status_json() -> PageResponse:
 def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
     """Return 204 if the page is current, else the parts that it needs.
 
-    :param figures: it wants the measurements anyway; ``all``: those of the agent's inside too.
+    :param figures: also send the measurements; ``all`` includes the agent's internal ones.
     """
     latest, until = current_app.extensions.get(_VERSION_CACHE_KEY, ("", 0.0))
     if figures is None and page_version == latest and time.monotonic() < until:
         return "", 204
     status = send(GetStatus())
-    latest = live.version(status)
+    latest = live.hash_status(status)
     current_app.extensions[_VERSION_CACHE_KEY] = latest, time.monotonic() + MAX_VERSION_AGE_S
     if figures is None and page_version == latest:
         return "", 204
@@ -149,7 +149,7 @@ def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
         paired=status["peer"] is not None,
         **_render_parts(status, names),
     )
-    if request.accept_encodings["gzip"]:  # the parts hold no secret that their length could give away
+    if request.accept_encodings["gzip"]:  # safe to compress: the parts contain no secret
         response.set_data(gzip.compress(response.get_data(), 6))
         response.content_encoding = "gzip"
     return response
@@ -158,7 +158,7 @@ def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
 def _render_parts(status: Status, names: Iterable[str]) -> RenderedParts:
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
-    context = status_context(status)
+    context = build_status_context(status)
     return {
         "page": "formed",
         "parts": {name: render_template(f"hsmx_cluster/parts/{name}.html", **context) for name in names},
@@ -229,7 +229,7 @@ def take_over() -> PageResponse:
 @needs("view")
 def promise() -> PageResponse:
     """Show what each fault may cost with the present settings."""
-    site, is_formed = _fetch_site()
+    site, is_formed = _fetch_guarantee_parameters()
     return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)
 
 
@@ -237,13 +237,13 @@ def promise() -> PageResponse:
 def api_get_promise() -> Response:
     """Return the guarantees as JSON."""
     try:
-        site, is_formed = _fetch_site()
+        site, is_formed = _fetch_guarantee_parameters()
     except ClusterError as error:
         return json_error(error)
     return jsonify(guarantees.guarantees_to_json(site, is_formed))
 
 
-def _fetch_site() -> tuple[Site, bool]:
+def _fetch_guarantee_parameters() -> tuple[Site, bool]:
     status = send(GetStatus())
     current = send(GetSettings())
     return guarantees.site_of(status, current["settings"] if current["formed"] else None), current["formed"]

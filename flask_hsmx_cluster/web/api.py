@@ -25,10 +25,10 @@ from ..core.settings import model as settings
 from ..core.values import Json
 from ..core.web import rest
 from ..core.web.access import needs
-from ..core.web.handover import act_after
-from ..core.web.host_compatibility import complete_body
+from ..core.web.handover import respond_then_run
+from ..core.web.host_compatibility import read_complete_body
 from ..core.web.page import call, json_error
-from ..core.web.reached_address import connected_addresses
+from ..core.web.reached_address import list_connected_addresses
 from ..errors import ClusterError, RequestRefused
 
 #: Longest request, bytes: the settings plus the other arguments.
@@ -99,7 +99,7 @@ def _make_post_view(verb: Verb) -> Callable[[], Response]:
 
 
 def _dispatch(verb: Verb, arguments: Json) -> Response:
-    """Carry out a POST request. One that disconnects its caller is answered first."""
+    """Run a POST request. If it would disconnect the client, send the response first."""
     ignored_keys = [
         path for name, validate in rest.VALIDATORS.items() if name in arguments for path in validate(arguments[name])
     ]
@@ -108,13 +108,13 @@ def _dispatch(verb: Verb, arguments: Json) -> Response:
         return jsonify(handler(arguments) | remarks)
     send = partial(call, verb.name, **arguments)
     disconnects = rest.DISCONNECT_CHECKS.get(verb.name)
-    if disconnects and (addresses := connected_addresses()) and disconnects(arguments, addresses):
-        return act_after(jsonify(accepted=True, **remarks), send)
+    if disconnects and (addresses := list_connected_addresses()) and disconnects(arguments, addresses):
+        return respond_then_run(jsonify(accepted=True, **remarks), send)
     return jsonify(send() | remarks)
 
 
 class _MalformedBody(RequestRefused):
-    """The request body does not fit the verb."""
+    """The request body does not match the request's declared arguments."""
 
 
 def _passes_csrf_check() -> bool:
@@ -122,7 +122,7 @@ def _passes_csrf_check() -> bool:
         return False
     if "X-HSMX-Cluster" in request.headers:
         return True
-    if not current_app.secret_key:  # no session, so no token
+    if not current_app.secret_key:  # without a session there is no CSRF token
         return False
     try:
         validate_csrf(request.headers.get("X-CSRFToken"))
@@ -134,7 +134,7 @@ def _passes_csrf_check() -> bool:
 def _read_body() -> Json:
     if (request.content_length or 0) > MAX_BODY:
         raise _MalformedBody(Sentence("The body is longer than %(limit)s bytes.", limit=MAX_BODY))
-    if (data := complete_body()) is None:
+    if (data := read_complete_body()) is None:
         raise _MalformedBody(
             "The body is shorter than its Content-Length.",
             "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.",
@@ -151,7 +151,7 @@ def _read_body() -> Json:
 
 
 def _read_arguments(known: Mapping[str, Argument]) -> Json:
-    """Return the body's arguments in their strict form. Their bounds are left to the receiver."""
+    """Return the body's arguments in canonical form. The request's handler checks their bounds."""
     arguments = _read_body()
     for name, normalisers in rest.NORMALISERS.items():
         for normalise in normalisers if name in arguments else ():

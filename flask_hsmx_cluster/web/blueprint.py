@@ -12,7 +12,7 @@ from ..core.web import access, host_compatibility
 from ..core.web.page import show_error
 from ..errors import ClusterError
 from . import api, monitoring, openapi, relay
-from .template_names import template_names
+from .template_names import build_template_context
 
 
 def create_blueprint() -> Blueprint:
@@ -20,12 +20,12 @@ def create_blueprint() -> Blueprint:
     blueprint = Blueprint("hsmx_cluster", __name__, static_folder="static", static_url_path="/static")
     blueprint.jinja_loader = FileSystemLoader(_list_template_folders())
     blueprint.register_error_handler(ClusterError, show_error)
-    blueprint.url_value_preprocessor(host_compatibility.exempt_peer)
-    blueprint.url_value_preprocessor(host_compatibility.keep_body)
-    blueprint.before_request(access.guard)
+    blueprint.url_value_preprocessor(host_compatibility.exempt_from_browser_checks)
+    blueprint.url_value_preprocessor(host_compatibility.buffer_body)
+    blueprint.before_request(access.check_access)
     blueprint.before_request(api.check_query)
     blueprint.after_request(_add_security_headers)
-    blueprint.context_processor(template_names)
+    blueprint.context_processor(build_template_context)
     features.load("api")
     features.load("titles")
     for module in (*features.load("web"), api, openapi, monitoring, relay):
@@ -41,7 +41,7 @@ def _list_template_folders() -> list[Path]:
 
 
 def _add_security_headers(response: Response) -> Response:
-    """Keep pages out of caches and out of other sites' frames, where a click could be lured onto a button."""
+    """Forbid caching, and forbid framing by other sites, which would allow clickjacking."""
     response.headers.setdefault("X-Content-Type-Options", "nosniff")
     response.headers.setdefault("X-Frame-Options", "SAMEORIGIN")
     if response.direct_passthrough is False:

@@ -13,7 +13,7 @@ from flask import Blueprint, Response, current_app, jsonify, request
 
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
-from ..core.web.access import monitored
+from ..core.web.access import monitoring_endpoint
 from ..core.web.page import wants_json
 from ..errors import ClusterError
 from ..extension import state
@@ -24,7 +24,7 @@ CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _PLAIN = "text/plain; charset=utf-8"
 #: Cache time of the status, s. These endpoints may be public, and a flood of requests
 #: must not lock out the operator.
-FRESH_S = 0.5
+MAX_STATUS_AGE_S = 0.5
 _CACHE_KEY = "hsmx_cluster_monitor"
 _cache_lock = threading.Lock()
 
@@ -49,7 +49,7 @@ def _is_public() -> bool:
     return state().config.public_health or _has_token()
 
 
-@monitored(_has_token)
+@monitoring_endpoint(_has_token)
 def metrics() -> Response:
     """Return this gateway's metrics; 503 without an agent."""
     try:
@@ -58,10 +58,10 @@ def metrics() -> Response:
         return Response(f"# {error.message}\n", 503, content_type=CONTENT_TYPE)
 
 
-@monitored(_is_public)
+@monitoring_endpoint(_is_public)
 def health() -> Response:
     """Return 200 if this gateway's agent runs, and the gateway does what its role asks of it; else 503."""
-    status = _cached_status()
+    status = _get_cached_status()
     if status is None:
         return _respond(503, "unhealthy", healthy=False, why="the agent does not answer")
     node = status["node"]
@@ -71,10 +71,10 @@ def health() -> Response:
     return _respond(503 if why else 200, "unhealthy" if why else "healthy", healthy=not why, why=why)
 
 
-@monitored(_is_public)
+@monitoring_endpoint(_is_public)
 def ready() -> Response:
     """Return 200 if a failover would work now; else 503 with the parts that are not proven."""
-    status = _cached_status()
+    status = _get_cached_status()
     if status is None:
         return _respond(503, "not ready", ready=False, why="the agent does not answer")
     readiness = status["readiness"]
@@ -85,21 +85,21 @@ def ready() -> Response:
     return _respond(503, "not ready", ready=False, why=", ".join(keys))
 
 
-@monitored(_is_public)
+@monitoring_endpoint(_is_public)
 def role() -> Response:
     """Return 200 on the active gateway, and 503 on any other."""
-    status = _cached_status()
+    status = _get_cached_status()
     name = "unknown" if status is None else status["node"]["role"]
     return _respond(200 if name == "active" else 503, name, role=name)
 
 
-def _cached_status() -> Status | None:
+def _get_cached_status() -> Status | None:
     """Return the status; None without an agent."""
     extensions = current_app.extensions
     status: Status | None
     with _cache_lock:
         fetched_at, status = extensions.get(_CACHE_KEY, (float("-inf"), None))
-        if time.monotonic() - fetched_at >= FRESH_S:
+        if time.monotonic() - fetched_at >= MAX_STATUS_AGE_S:
             try:
                 status = state().send(GetStatus())
             except ClusterError:
@@ -109,7 +109,7 @@ def _cached_status() -> Status | None:
 
 
 def _respond(code: int, word: str, **content: object) -> Response:
-    """Return a word, or JSON on request. Anonymous callers learn nothing more."""
+    """Return a one-word text response, or JSON if requested. Anonymous callers get no details."""
     if wants_json():
         response = jsonify(content)
         response.status_code = code

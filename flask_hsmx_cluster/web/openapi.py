@@ -20,7 +20,7 @@ from ..errors import FindingJson
 from ..version import __version__
 from .api import OPERATIONS
 
-named("Finding")(FindingJson)  # its own module cannot import the decorator
+named("Finding")(FindingJson)  # the module that defines this type cannot import the decorator
 RowValues = dict[str, str | None] | None
 
 
@@ -81,7 +81,7 @@ def register(blueprint: Blueprint) -> None:
 
 @needs("view")
 def serve_document() -> Response:
-    """Return the description of every route."""
+    """Return the OpenAPI document of the REST API."""
     components = Components()
     paths: dict[str, Schema] = {}
     for (path, method), verb in sorted(OPERATIONS.items()):

@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 #: The write fence's errors are recognised by their SQLSTATE and message prefix.
 SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
-#: The key of the WSGI environment under which a refusal is noted.
+#: The key of the WSGI environment under which a refused write is recorded.
 _REFUSAL = "hsmx_cluster.refusal"
 
 ErrorHandler = Callable[[Any], Any]
@@ -60,7 +60,7 @@ def refused_write(error: BaseException) -> Response | None:
     if not is_refusal(error):
         return None
     _roll_back()
-    refused = _not_active_error()
+    refused = _build_not_active_error()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
     if request.is_json or wants_json() or _is_resource():
         answer = json_error(refused)
@@ -88,15 +88,15 @@ def register(app: Flask) -> None:
             raise error
         return app.ensure_sync(handler)(error)
 
-    for kind in _database_error_types():
+    for kind in _list_database_error_types():
         if kind not in dict(_find_handlers(app, None, kind)):
             app.register_error_handler(kind, handle)
     request_started.connect(_watch_response, app)
-    got_request_exception.connect(_note_unhandled, app)
-    if not event.contains(Engine, "handle_error", _note_if_caught):
-        event.listen(Engine, "handle_error", _note_if_caught)
+    got_request_exception.connect(_record_unhandled_refusal, app)
+    if not event.contains(Engine, "handle_error", _record_caught_refusal):
+        event.listen(Engine, "handle_error", _record_caught_refusal)
     if app.config["PROPAGATE_EXCEPTIONS"] or app.testing or app.debug:
-        app.wsgi_app = _PropagatedRefusals(app)  # type: ignore[method-assign]
+        app.wsgi_app = _RefusedWriteMiddleware(app)  # type: ignore[method-assign]
 
 
 def _find_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
@@ -106,18 +106,18 @@ def _find_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[
 
 
 def _watch_response(_app: Flask, **_extra: Any) -> None:
-    """Be the first to see the response: a function that failed after the view fails again on the 500 response."""
+    """Check the response before other ``after_request`` functions, which may fail again on the 500 response."""
     after_this_request(_replace_server_error)
 
 
-def _note_unhandled(_app: Flask, exception: BaseException, **_extra: Any) -> None:
-    """Note the refusal behind an unhandled error, also if the host has raised another error from it."""
+def _record_unhandled_refusal(_app: Flask, exception: BaseException, **_extra: Any) -> None:
+    """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
     request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refusal(cause)), None)
 
 
-def _note_if_caught(context: ExceptionContext) -> None:
-    """Note a refusal that a catch-all handler will take. Flask sends no signal for it."""
+def _record_caught_refusal(context: ExceptionContext) -> None:
+    """Record a refused write that a catch-all error handler will handle. Flask sends no signal in that case."""
     error = context.sqlalchemy_exception
     if error and has_request_context() and is_refusal(error) and (_is_resource() or _blueprint_catches_all(error)):
         request.environ[_REFUSAL] = error
@@ -138,7 +138,7 @@ def _replace_server_error(response: Any) -> Any:
     return response
 
 
-class _PropagatedRefusals:
+class _RefusedWriteMiddleware:
     """WSGI middleware for an app that propagates its exceptions, and so has no 500 response to replace."""
 
     def __init__(self, app: Flask) -> None:
@@ -156,7 +156,7 @@ class _PropagatedRefusals:
             return answer(environ, start_response)
 
     def __getattr__(self, name: str) -> Any:
-        """Let the host go on using the middleware that it had put there."""
+        """Forward attribute access to the wrapped WSGI app, which may be the host's own middleware."""
         return getattr(self._wrapped, name)
 
 
@@ -166,11 +166,11 @@ def _is_resource() -> bool:
     return hasattr(getattr(view, "view_class", None), "representations")
 
 
-def _database_error_types() -> Iterator[type[Exception]]:
+def _list_database_error_types() -> Iterator[type[Exception]]:
     yield DBAPIError
     try:
         from psycopg.errors import ReadOnlySqlTransaction
-    except ImportError:  # its C library is missing: then the host does not use it either
+    except ImportError:  # the driver's C library is missing, so the host cannot use it either
         return
     yield ReadOnlySqlTransaction
 
@@ -185,7 +185,7 @@ def _roll_back() -> None:
         log.warning("The session of a refused write cannot be rolled back: %s", error)
 
 
-def _not_active_error() -> NotActive:
+def _build_not_active_error() -> NotActive:
     try:
         status = state().send(GetStatus())
     except ClusterError:
@@ -198,17 +198,17 @@ def _not_active_error() -> NotActive:
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
         _("Open the active gateway and try again there."),
-        [_url_of(vip["address"]) for vip in status["virtual_ips"]] if status else [],
+        [_build_http_url(vip["address"]) for vip in status["virtual_ips"]] if status else [],
     )
 
 
-def _url_of(address: str) -> str:
+def _build_http_url(address: str) -> str:
     ip = ip_interface(address).ip
     return f"http://[{ip}]/" if ip.version == 6 else f"http://{ip}/"
 
 
 def _render_refusal(refused: NotActive) -> str:
-    context = {"error": refused, "_": _, "stylesheet": _stylesheet_url()}
+    context = {"error": refused, "_": _, "stylesheet": _find_stylesheet_url()}
     layout = state().config.base_template
     try:
         return render_page("not_active", hsmx_base=layout, **context)
@@ -217,7 +217,7 @@ def _render_refusal(refused: NotActive) -> str:
         return render_page("not_active", hsmx_base="hsmx_cluster/base.html", **context)
 
 
-def _stylesheet_url() -> str:
+def _find_stylesheet_url() -> str:
     """Return the URL of our style sheet, wherever the host has put the blueprint; empty if nowhere."""
     for endpoint, view in current_app.view_functions.items():
         if getattr(view, "hsmx_relay", None) == "peer":

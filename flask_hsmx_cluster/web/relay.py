@@ -18,7 +18,7 @@ from ..core.node.api import RelayedMessage, RelayPeerMessage
 from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
-from ..core.web.access import is_relay, relay
+from ..core.web.access import is_peer_request, peer_endpoint
 from ..core.web.page import http_status
 from ..core.web.state import state
 from ..errors import ClusterError
@@ -27,7 +27,7 @@ from ..membership.api import RelayPairingMessage
 _CONTENT_TYPE = "application/octet-stream"
 #: The key of the WSGI environment that says that the view has run.
 _RELAYED = "hsmx_cluster.relayed"
-#: With these statuses the host refuses the sender, not the name. That decision stands.
+#: With these statuses the host app rejects the sender, not the Host header. They are not overridden.
 _ACCESS_DENIED = (401, 403, 429)
 
 
@@ -39,11 +39,11 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _connect_signal(setup: BlueprintSetupState) -> None:
-    request_started.connect(_admit_peer, setup.app)
+    request_started.connect(_accept_peer_host_header, setup.app)
 
 
-def _admit_peer(app: Flask, **_extra: Any) -> None:
-    """Answer the peer, although it names an IP address as the host.
+def _accept_peer_host_header(app: Flask, **_extra: Any) -> None:
+    """Accept the peer's requests, although their Host header is an IP address.
 
     The address may be missing from TRUSTED_HOSTS, or differ from SERVER_NAME. The host may also check it by itself.
     """
@@ -55,49 +55,49 @@ def _admit_peer(app: Flask, **_extra: Any) -> None:
                 request.url_rule = rule
                 request.view_args = {}
                 request.routing_exception = None
-                request.trusted_hosts = None  # or reading request.url would raise
-    if is_relay():
-        after_this_request(_relay_if_turned_away)
+                request.trusted_hosts = None  # otherwise reading request.url would raise
+    if is_peer_request():
+        after_this_request(_relay_if_intercepted)
 
 
-def _relay_if_turned_away(response: Any) -> Any:
-    """Replace the redirect or error with which a ``before_request`` function kept the request from its view."""
+def _relay_if_intercepted(response: Any) -> Any:
+    """Run the peer endpoint even if a ``before_request`` function answered with a redirect or an error."""
     if _RELAYED in request.environ or response.status_code in _ACCESS_DENIED:
         return response
     return current_app.view_functions[str(request.endpoint)]()
 
 
-@relay("pair")
+@peer_endpoint("pair")
 def pair() -> Response:
     """Relay a step of the pairing exchange."""
     return _relay_body(lambda message: RelayPairingMessage(message=message))
 
 
-@relay("peer")
+@peer_endpoint("peer")
 def peer() -> Response:
-    """Relay a sealed message of the other gateway, and say from where it came."""
+    """Relay an encrypted message from the other gateway to the agent, with the sender's address."""
     return _relay_body(lambda message: RelayPeerMessage(message=message, address=request.remote_addr or ""))
 
 
 def _relay_body(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
     if request.mimetype != _CONTENT_TYPE:
-        return _empty_response(415)
+        return _make_empty_response(415)
     if (request.content_length or 0) > MAX_MESSAGE:
-        return _empty_response(413)
-    message = host_compatibility.complete_body()
+        return _make_empty_response(413)
+    message = host_compatibility.read_complete_body()
     if not message:
-        return _empty_response(400)
+        return _make_empty_response(400)
     if len(message) > MAX_MESSAGE:
-        return _empty_response(413)
+        return _make_empty_response(413)
     try:
         reply = state().send(make_request(base64.b64encode(message).decode()))
         return Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
     except ClusterError as error:
-        return _empty_response(http_status(error))
+        return _make_empty_response(http_status(error))
     except (KeyError, TypeError, binascii.Error):
-        return _empty_response(502)
+        return _make_empty_response(502)
 
 
-def _empty_response(code: int) -> Response:
+def _make_empty_response(code: int) -> Response:
     return Response(b"", code, mimetype=_CONTENT_TYPE)

@@ -53,30 +53,30 @@ def register(app: Flask) -> None:
 
 def _wrap_session_interface(app: Flask, **_extra: Any) -> None:
     interface = app.session_interface
-    if not isinstance(interface, (SecureCookieSessionInterface, _PendingChanges)):
-        app.session_interface = _PendingChanges(lambda: interface)  # type: ignore[assignment]
+    if not isinstance(interface, (SecureCookieSessionInterface, _CookieFallbackSessionInterface)):
+        app.session_interface = _CookieFallbackSessionInterface(lambda: interface)  # type: ignore[assignment]
 
 
-class _PendingChanges(LocalProxy[SessionInterface]):
-    """The host's session interface, with a cookie for what the write fence refuses."""
+class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
+    """Wraps the host's session interface. Changes that the read-only database refuses go into a cookie."""
 
-    #: The last save was refused. The next one asks first: Flask-Session spends a second on retries.
+    #: The last save was refused, so the next save checks the database first: Flask-Session retries for a second.
     _refused = False
 
     def open_session(self, app: Flask, request: Request) -> SessionMixin | None:
         host = self._get_current_object()
-        token = request.cookies.get(_cookie_name(app, host))
+        token = request.cookies.get(_get_cookie_name(app, host))
         pending = _decrypt(app, token) if token else None
-        ended = bool(token) and pending is None  # it may have held a logout
+        ended = bool(token) and pending is None  # the unusable cookie may have contained a logout
         try:
-            session = host.open_session(app, _without_cookies(app, request) if ended else request)
+            session = host.open_session(app, _copy_without_cookies(app, request) if ended else request)
         except Exception as error:
             if not is_refusal(error):
                 raise
             _roll_back()
             ended = True  # the host has tried to delete an expired session
             pending = None
-            session = host.open_session(app, _without_cookies(app, request))
+            session = host.open_session(app, _copy_without_cookies(app, request))
         if ended:
             request.environ[_ORIGIN_KEY] = _SessionOrigin(ended=True)
         elif pending is not None and session is not None:
@@ -91,8 +91,8 @@ class _PendingChanges(LocalProxy[SessionInterface]):
         host = self._get_current_object()
         opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)
         if opened is not None and opened.ended:
-            response.delete_cookie(host.get_cookie_name(app), **_cookie_options(app, host))
-        if self._refused and not _is_writable() and _defer(app, host, session, response):
+            response.delete_cookie(host.get_cookie_name(app), **_get_cookie_options(app, host))
+        if self._refused and not _is_writable() and _store_changes_in_cookie(app, host, session, response):
             return
         try:
             host.save_session(app, session, response)
@@ -101,34 +101,34 @@ class _PendingChanges(LocalProxy[SessionInterface]):
                 raise
             _roll_back()
             object.__setattr__(self, "_refused", True)
-            if not _defer(app, host, session, response):
+            if not _store_changes_in_cookie(app, host, session, response):
                 raise
             return
         if self._refused:
             object.__setattr__(self, "_refused", False)
         if opened is not None:
-            response.delete_cookie(_cookie_name(app, host), **_cookie_options(app, host))
+            response.delete_cookie(_get_cookie_name(app, host), **_get_cookie_options(app, host))
 
 
-def _defer(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:
+def _store_changes_in_cookie(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:
     """Put the session's differences from the stored one into the cookie; return False if they do not fit."""
     opened: _SessionOrigin = request.environ.get(_ORIGIN_KEY, _SessionOrigin())
     if session.accessed:
         response.vary.add("Cookie")
     if not session.modified and not opened.ended:
         return True
-    reopened = host.open_session(app, _without_cookies(app, request) if opened.ended else request)
+    reopened = host.open_session(app, _copy_without_cookies(app, request) if opened.ended else request)
     stored = {} if reopened is None else dict(reopened)
     changed = {key: value for key, value in session.items() if key not in stored or stored[key] != value}
     removed = [key for key in stored if key not in session]
     if not changed and not removed:
-        response.delete_cookie(_cookie_name(app, host), **_cookie_options(app, host))
+        response.delete_cookie(_get_cookie_name(app, host), **_get_cookie_options(app, host))
         return True
     token = _encrypt(app, opened.pending_since or int(time.time()), changed, removed)
     if token is None:
         return False
     expires = host.get_expiration_time(app, session)
-    response.set_cookie(_cookie_name(app, host), token, expires=expires, **_cookie_options(app, host))
+    response.set_cookie(_get_cookie_name(app, host), token, expires=expires, **_get_cookie_options(app, host))
     return True
 
 
@@ -139,7 +139,7 @@ def _encrypt(app: Flask, since: int, changed: dict[str, Any], removed: list[str]
         text = TaggedJSONSerializer().dumps([since, changed, removed])
     except TypeError:  # the host's serializer knows more types
         return None
-    token = _cipher(app).encrypt_at_time(text.encode(), since).decode()
+    token = _make_cipher(app).encrypt_at_time(text.encode(), since).decode()
     return token if len(token) <= MAX_COOKIE_BYTES else None
 
 
@@ -150,25 +150,27 @@ def _decrypt(app: Flask, token: str) -> tuple[int, dict[str, Any], list[str]] | 
         return None
     max_age_s = min(MAX_AGE_S, int(app.permanent_session_lifetime.total_seconds()))
     try:
-        since, changed, removed = TaggedJSONSerializer().loads(_cipher(app).decrypt(token.encode(), max_age_s).decode())
+        since, changed, removed = TaggedJSONSerializer().loads(
+            _make_cipher(app).decrypt(token.encode(), max_age_s).decode()
+        )
     except InvalidToken:
         return None
     return since, changed, removed
 
 
-def _cipher(app: Flask) -> Fernet:
-    from cryptography.fernet import Fernet  # few web workers ever need it
+def _make_cipher(app: Flask) -> Fernet:
+    from cryptography.fernet import Fernet  # imported late: few web workers need it
 
     secret = app.secret_key or b""
     key = hmac.digest(secret.encode() if isinstance(secret, str) else secret, COOKIE_SUFFIX.encode(), "sha256")
     return Fernet(base64.urlsafe_b64encode(key))
 
 
-def _cookie_name(app: Flask, host: SessionInterface) -> str:
+def _get_cookie_name(app: Flask, host: SessionInterface) -> str:
     return host.get_cookie_name(app) + COOKIE_SUFFIX
 
 
-def _cookie_options(app: Flask, host: SessionInterface) -> dict[str, Any]:
+def _get_cookie_options(app: Flask, host: SessionInterface) -> dict[str, Any]:
     return {
         "domain": host.get_cookie_domain(app),
         "path": host.get_cookie_path(app),
@@ -178,7 +180,7 @@ def _cookie_options(app: Flask, host: SessionInterface) -> dict[str, Any]:
     }
 
 
-def _without_cookies(app: Flask, request: Request) -> Request:
+def _copy_without_cookies(app: Flask, request: Request) -> Request:
     return app.request_class({**request.environ, "HTTP_COOKIE": ""}, populate_request=False)
 
 

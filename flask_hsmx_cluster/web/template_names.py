@@ -53,7 +53,7 @@ WORDS = SimpleNamespace(
 )
 
 
-def template_names() -> dict[str, object]:
+def build_template_context() -> dict[str, object]:
     config = state().config
     return {
         **TEMPLATE_NAMES,

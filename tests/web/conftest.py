@@ -44,17 +44,17 @@ def formed(agent: FakeAgent) -> FakeAgent:
 
 @pytest.fixture(scope="session")
 def compiled(tmp_path_factory: pytest.TempPathFactory) -> FileSystemBytecodeCache:
-    """Return where compiled templates are kept: every test has an app of its own."""
+    """Return a template bytecode cache that all tests share, since each test creates its own app."""
     return FileSystemBytecodeCache(str(tmp_path_factory.mktemp("templates")))
 
 
 @pytest.fixture
 def make_app(tmp_path: Path, compiled: FileSystemBytecodeCache) -> Callable[..., Flask]:
-    """Return a maker of apps; keywords in capitals are config, the others go to the extension."""
+    """Return an app factory. Upper-case keywords are config keys; the others are passed to the extension."""
 
     def make(**options: Any) -> Flask:
         app = Flask("firmware")
-        # Some hosts are that strict, and so every test of a page shows that it works with them.
+        # Some host apps use StrictUndefined, so every page test runs with it.
         app.jinja_options = {"bytecode_cache": compiled, "undefined": StrictUndefined}
         app.config.update(
             SECRET_KEY="not a secret",
@@ -83,7 +83,7 @@ def client(app: Flask) -> FlaskClient:
 
 @pytest.fixture
 def run(app: Flask) -> Callable[..., Result]:
-    """Return what runs ``flask cluster ...`` and demands an exit code."""
+    """Return a function that runs ``flask cluster ...`` and asserts its exit code."""
 
     def run(*arguments: str, code: int = 0) -> Result:
         result = app.test_cli_runner().invoke(args=["cluster", *arguments])

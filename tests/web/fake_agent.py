@@ -9,6 +9,7 @@ import json
 import socketserver
 import threading
 from collections.abc import Iterator
+from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -24,13 +25,17 @@ from flask_hsmx_cluster.firewall.rules import rules as rules_for
 from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.status.next_step import next_step
 
-from ..unit.rehearsal.examples import RehearsalVerbs
-from .renewing import Renewing
+from .renewing import FakeRenewal
 
 OWN_ID = "a" * 32
 PEER_ID = "b" * 32
 CODE = "7KQM-2XWP-9RTC-4HVN"
 Json = dict[str, Any]
+#: What removable features add to the web tests. Each such feature has a ``web_support.py`` beside its unit tests.
+FEATURE_SUPPORT = [
+    import_module(f"..unit.{path.parent.name}.web_support", __package__)
+    for path in sorted(Path(__file__).parents[1].glob("unit/*/web_support.py"))
+]
 FAILOVER: Json = {
     "id": "aaaaaaaa-120",
     "at": "2030-05-06T03:12:00+00:00",
@@ -58,17 +63,17 @@ def port(name: str, *addresses: str, carrier: bool = True) -> Json:
 
 
 def proof(key: str, subject: str, state: str, text: str, gateway: str = "") -> Json:
-    """Return a line of the readiness."""
+    """Return one readiness proof, as the status lists it."""
     return {"key": key, "gateway": gateway, "subject": subject, "state": state, "text": text, "age_s": 2.0}
 
 
-def unready(*proofs: Json) -> Json:
-    """Return the readiness that these lines spoil."""
+def make_unready_status(*proofs: Json) -> Json:
+    """Return a readiness status that is not ready because of these proofs."""
     return {"ready": False, "reasons": [line["text"] for line in proofs], "proofs": list(proofs)}
 
 
-class FakeAgent(RehearsalVerbs):
-    """The verbs, over an in-memory cluster. Tests set its attributes to make it say something else."""
+class FakeAgent:
+    """Answers control requests from an in-memory cluster. Tests set its attributes to change the replies."""
 
     def __init__(self) -> None:
         self.ports = [
@@ -111,7 +116,7 @@ class FakeAgent(RehearsalVerbs):
         self.tested: Json = {"delivered": True, "answer": "It answered 200 OK.", "took_ms": 12, "gateway": "gateway-a"}
         self.files: Json | None = None
         self.arbiter: Json | None = None
-        self.renewing = Renewing()
+        self.renewing = FakeRenewal()
         self.quarantine: dict[str, list[Json]] = {OWN_ID: [], PEER_ID: []}
         self.conflict_of: dict[int, DataConflict] = {}
         self.verified: Json = dict(NOT_COMPARED)
@@ -119,20 +124,26 @@ class FakeAgent(RehearsalVerbs):
         self.sweeping: Json = {}
         self.long_values: dict[tuple[int, str, str], str] = {}
         self.aside: dict[str, list[Json]] = {OWN_ID: [], PEER_ID: []}
+        self._add_feature_verbs()
+
+    def _add_feature_verbs(self) -> None:
+        for support in FEATURE_SUPPORT:
+            verbs = support.VERBS_CLASS()
+            vars(self).update({name: getattr(verbs, name) for name in dir(verbs) if name.startswith("verb_")})
 
     # ---- scenes ----
 
     def keep(self, node: str, *rows: Json) -> None:
-        """Put rows into the quarantine of a gateway, and share the database if it is not."""
+        """Put rows into the quarantine of a gateway, and turn database replication on."""
         self.data = self.data or data_status()
         self.quarantine[node] += rows
 
     def form(self, *, paired: bool = True) -> None:
-        """Be in a cluster, active, with the other gateway unless ``paired`` is False."""
+        """Form a cluster in which this gateway is active. It has a peer unless ``paired`` is False."""
         self.settings = cluster_settings(paired)
         self.revision = 1
         self.role = "active"
-        self.peer = peer_status() if paired else None
+        self.peer = make_peer_status() if paired else None
 
     # ---- verbs ----
 
@@ -167,7 +178,9 @@ class FakeAgent(RehearsalVerbs):
             }
             if formed
             else None,
-            "paths": [self._path(link) for link in self.settings["links"]] if self.settings and self.peer else [],
+            "paths": [self._build_path_status(link) for link in self.settings["links"]]
+            if self.settings and self.peer
+            else [],
             "virtual_ips": [
                 {
                     "address": vip["address"],
@@ -178,7 +191,7 @@ class FakeAgent(RehearsalVerbs):
                 }
                 for vip in vips
             ],
-            "router_advertisements": self._advertised(is_active),
+            "router_advertisements": self._list_advertisements(is_active),
             "alarms": self.alarms,
             "readiness": self.readiness
             or {
@@ -186,7 +199,7 @@ class FakeAgent(RehearsalVerbs):
                 "proofs": [proof("peer", "Heartbeats", "proven", "gateway-b is heard.")] if self.peer else [],
                 "reasons": [] if self.peer else ["No other gateway has joined."],
             },
-            "data": self.data and {**self.data, "quarantine": self._waiting()},
+            "data": self.data and {**self.data, "quarantine": self._count_quarantined()},
             "services": self.services,
             "pppoe": self.pppoe,
             "notify": self.notify,
@@ -208,19 +221,22 @@ class FakeAgent(RehearsalVerbs):
         }
         return status | {"active": active_status, "next_step": next_step(status)}
 
-    def _waiting(self) -> list[Json]:
+    def _count_quarantined(self) -> list[Json]:
         names = {OWN_ID: "gateway-a", PEER_ID: "gateway-b"}
         known = names if self.peer else {OWN_ID: "gateway-a"}
-        return [{"node": node, "name": name, "waiting": len(self._kept(node, "kept"))} for node, name in known.items()]
+        return [
+            {"node": node, "name": name, "waiting": len(self._list_quarantined(node, "kept"))}
+            for node, name in known.items()
+        ]
 
-    def _kept(self, node: str, state: str = "", table: str = "") -> list[Json]:
+    def _list_quarantined(self, node: str, state: str = "", table: str = "") -> list[Json]:
         return [
             row
             for row in self.quarantine[node]
             if state in ("", row["state"]) and table in ("", f"{row['schema_name']}.{row['table_name']}")
         ]
 
-    def _advertised(self, is_active: bool) -> list[Json]:
+    def _list_advertisements(self, is_active: bool) -> list[Json]:
         return [
             {
                 "port": network["port"],
@@ -235,7 +251,7 @@ class FakeAgent(RehearsalVerbs):
             if network.get("advertise")
         ]
 
-    def _path(self, link: Json) -> Json:
+    def _build_path_status(self, link: Json) -> Json:
         down = link["kind"] in self.paths_down
         mine = link["ends"].get(OWN_ID)
         other = link["ends"].get(PEER_ID)
@@ -441,7 +457,7 @@ class FakeAgent(RehearsalVerbs):
         self._check(None)
         self.form()
         self.role = "passive"
-        self.peer = {**peer_status(), "role": "active"}
+        self.peer = {**make_peer_status(), "role": "active"}
         return {
             "settings": self.settings,
             "peer": "gateway-b",
@@ -477,27 +493,35 @@ class FakeAgent(RehearsalVerbs):
         ids: list[int] | None = None,
         **_grouping: Any,
     ) -> Json:
-        matching_rows = [row for row in self._kept(self._gateway(node), state, table) if batch in ("", row["batch"])]
+        matching_rows = [
+            row
+            for row in self._list_quarantined(self._resolve_node_id(node), state, table)
+            if batch in ("", row["batch"])
+        ]
         matching_rows = [row for row in matching_rows if not ids or row["id"] in ids]
         rows = [row for row in matching_rows if row["id"] > after][:limit]
         more = rows and rows[-1] is not matching_rows[-1]
-        tables = sorted({f"{row['schema_name']}.{row['table_name']}" for row in self._kept(node or OWN_ID, state)})
+        tables = sorted(
+            {f"{row['schema_name']}.{row['table_name']}" for row in self._list_quarantined(node or OWN_ID, state)}
+        )
         return {
             "rows": rows,
             "total": len(matching_rows),
             "after": rows[-1]["id"] if more else None,
-            "waiting": len(self._kept(node or OWN_ID, "kept")),
+            "waiting": len(self._list_quarantined(node or OWN_ID, "kept")),
             "node": node or OWN_ID,
-            "tables": [{"table": name, "rows": len(self._kept(node or OWN_ID, state, name))} for name in tables],
+            "tables": [
+                {"table": name, "rows": len(self._list_quarantined(node or OWN_ID, state, name))} for name in tables
+            ],
             "batches": [
                 {"batch": batch, "kept_at": "2030-05-06T11:09:00+00:00", "rows": 1}
-                for batch in sorted({row["batch"] for row in self._kept(node or OWN_ID, state)})
+                for batch in sorted({row["batch"] for row in self._list_quarantined(node or OWN_ID, state)})
             ],
             "newest": max((row["id"] for row in self.quarantine[node or OWN_ID]), default=0),
         }
 
     def verb_quarantine_row(self, row_id: int, node: str = "") -> Json:
-        for row in self.quarantine[self._gateway(node)]:
+        for row in self.quarantine[self._resolve_node_id(node)]:
             if row["id"] == row_id:
                 return row
         raise RequestRefused(f"There is no row {row_id} in quarantine.", "Look at the list again.")
@@ -506,13 +530,13 @@ class FakeAgent(RehearsalVerbs):
         value = self.long_values[row_id, which, column]
         return {"text": value[offset : offset + 1000], "length": len(value)}
 
-    def _gateway(self, node: str) -> str:
+    def _resolve_node_id(self, node: str) -> str:
         if node not in ("", OWN_ID, PEER_ID):
             raise RequestRefused("There is no such gateway in the cluster.", "Look at the list again.")
         return node or OWN_ID
 
     def verb_discard(self, ids: list[int], node: str = "") -> Json:
-        matching_rows = [row for row in self._kept(self._gateway(node), "kept") if row["id"] in ids]
+        matching_rows = [row for row in self._list_quarantined(self._resolve_node_id(node), "kept") if row["id"] in ids]
         for row in matching_rows:
             row["state"] = "discarded"
         return {"discarded": len(matching_rows)}
@@ -544,7 +568,7 @@ class FakeAgent(RehearsalVerbs):
         }[action]
         chosen = [
             row
-            for row in self._kept(self._gateway(node), before, table)
+            for row in self._list_quarantined(self._resolve_node_id(node), before, table)
             if batch in ("", row["batch"]) and (row["id"] in ids if ids else row["id"] <= upto)
         ]
         unfit = [row for row in chosen if action == "reapply" and row["id"] in self.conflict_of]
@@ -568,7 +592,7 @@ class FakeAgent(RehearsalVerbs):
         return self.swept
 
     def verb_swept(self, node: str = "") -> Json:
-        self._gateway(node)
+        self._resolve_node_id(node)
         return self.swept
 
     def verb_sweep_stop(self, node: str = "") -> Json:
@@ -576,10 +600,10 @@ class FakeAgent(RehearsalVerbs):
         return self.swept
 
     def verb_aside(self, node: str = "") -> Json:
-        return {"sets": self.aside[self._gateway(node)], "database": "hsmx", "node": node or OWN_ID}
+        return {"sets": self.aside[self._resolve_node_id(node)], "database": "hsmx", "node": node or OWN_ID}
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        (deleted,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
+        (deleted,) = [archive for archive in self.aside[self._resolve_node_id(node)] if archive["name"] == name]
         self.aside[node or OWN_ID].remove(deleted)
         return deleted
 
@@ -613,7 +637,7 @@ class FakeAgent(RehearsalVerbs):
     def verb_renewal(self) -> Json:
         peer_active = self.peer is not None and self.peer["role"] == "active"
         active = OWN_ID if self.role == "active" else PEER_ID if peer_active else None
-        return self.renewing.told(active, alone=self.peer is None)
+        return self.renewing.get_status(active, alone=self.peer is None)
 
     def verb_renewal_look(self) -> Json:
         return self.verb_renewal()
@@ -623,7 +647,7 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_renewal()
 
     def verb_renewal_end(self) -> Json:
-        self.renewing.guide = None
+        self.renewing.renewal = None
         return self.verb_renewal()
 
     def verb_notify_test(self, name: str) -> Json:
@@ -755,7 +779,7 @@ def files(entry: Json, role: str = "passive", **changes: Any) -> Json:
     return {"role": role, "way": "ssh", "problem": "", "remedy": "", "progress": None, "trees": [entry], **changes}
 
 
-def put_aside(stamp: str = "", **changes: Any) -> Json:
+def make_archive(stamp: str = "", **changes: Any) -> Json:
     """Return a set of archived copies, as the agent reports it."""
     listed = [
         {"table": "public.voucher", "copy": "public.voucher", "rows": 50, "bytes": 16384},
@@ -798,7 +822,7 @@ def kept_row(number: int, **changes: Any) -> Json:
 
 
 def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
-    """Return why a change of a voucher does not fit any more."""
+    """Return the conflict that prevents a voucher change from being reapplied."""
     return DataConflict(
         "voucher 8841 was changed on the active gateway, too.",
         "Compare both and decide.",
@@ -810,7 +834,7 @@ def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
 
 
 def compared(*differing: str, tables: int = 4) -> Json:
-    """Return what came of a comparison; in the tables named, keys differ."""
+    """Return a finished data comparison in which the named tables differ."""
     names = ["public.guest", "public.setting", "public.voucher", "hsmx_cluster.incarnation"][:tables]
     entries = [
         {
@@ -833,8 +857,8 @@ def compared(*differing: str, tables: int = 4) -> Json:
     }
 
 
-def comparing(**changes: Any) -> Json:
-    """Return how far a comparison is."""
+def make_running_comparison(**changes: Any) -> Json:
+    """Return the status of a running data comparison."""
     step = {
         "table": "public.voucher",
         "tables_done": 2,
@@ -851,7 +875,7 @@ def comparing(**changes: Any) -> Json:
 
 
 def data_status(**changes: Any) -> Json:
-    """Return the data of an active gateway that the peer follows, with overrides."""
+    """Return the replication status of an active gateway with a replicating peer."""
     return {
         "set_up": True,
         "problem": "",
@@ -880,8 +904,8 @@ def data_status(**changes: Any) -> Json:
     }
 
 
-def following_status(**progress: Any) -> Json:
-    """Return the data of a passive gateway that follows, or with ``progress`` is on the way to."""
+def make_follower_status(**progress: Any) -> Json:
+    """Return the replication status of a passive gateway; with ``progress``, during its initial copy."""
     following = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
     streams = [
         {
@@ -904,7 +928,7 @@ def following_status(**progress: Any) -> Json:
     )
 
 
-def peer_status() -> Json:
+def make_peer_status() -> Json:
     return {
         "id": PEER_ID,
         "name": "gateway-b",

@@ -1,4 +1,4 @@
-"""A renewal as the stand-in for the agent plays it: the real guide, over facts that a test sets."""
+"""The fake agent's renewal: the real steps, computed from gateway reports that a test sets."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ PEER = "b" * 32
 
 
 def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.hotel.example",)) -> Certificate:
-    """Return a certificate that ends in so many days."""
+    """Return a certificate that expires in ``days`` days."""
     end = int(time.time() + days * DAY_S)
     return Certificate(f"{number:064x}", names, "CN=Example CA", min(end, int(time.time())) - 300 * DAY_S, end)
 
 
-def facts(node: str, name: str, **changes: Any) -> GatewayReport:
-    whole: dict[str, Any] = {
+def make_gateway_report(node: str, name: str, **changes: Any) -> GatewayReport:
+    fields: dict[str, Any] = {
         "node_id": node,
         "name": name,
         "boot": f"{name} 1",
@@ -35,34 +35,39 @@ def facts(node: str, name: str, **changes: Any) -> GatewayReport:
         "protocol_least": 1,
         **changes,
     }
-    return GatewayReport(**whole)
+    return GatewayReport(**fields)
 
 
-class Renewing:
-    """Both gateways, and the renewal between them."""
+class FakeRenewal:
+    """The reports of both gateways, and the state of their renewal."""
 
     def __init__(self) -> None:
-        self.facts = {OWN: facts(OWN, "gateway-a"), PEER: facts(PEER, "gateway-b", certificate=certificate(2, 20))}
-        self.guide: Renewal | None = None
+        self.reports = {
+            OWN: make_gateway_report(OWN, "gateway-a"),
+            PEER: make_gateway_report(PEER, "gateway-b", certificate=certificate(2, 20)),
+        }
+        self.renewal: Renewal | None = None
 
     def begin(self, kind: Kind) -> None:
-        before = Baseline.of(self.facts[PEER]), Baseline.of(self.facts[OWN])
-        self.guide = Renewal(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
+        before = Baseline.of(self.reports[PEER]), Baseline.of(self.reports[OWN])
+        self.renewal = Renewal(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
 
     def renew(self, node: str, **changes: Any) -> None:
-        """Install and reboot, with what comes of it."""
-        now = self.facts[node]
-        self.facts[node] = replace(now, boot=f"{now.boot}+", **(changes or {"certificate": certificate(77)}))
+        """Simulate a gateway's reboot with a new certificate, or with the given changes."""
+        now = self.reports[node]
+        self.reports[node] = replace(now, boot=f"{now.boot}+", **(changes or {"certificate": certificate(77)}))
 
-    def told(self, active: str | None, alone: bool) -> dict[str, Any]:
+    def get_status(self, active: str | None, alone: bool) -> dict[str, Any]:
         now = time.time()
-        guide = self.guide
-        known = {node: info for node, info in self.facts.items() if node == OWN or not alone}
-        state = compute_progress(guide, known, active, now) if guide else None
-        passive = next((node for node in known if node != active), "")
-        against = (
-            check_failover(guide.kind, known.get(passive), known[active], guide.before, now)
-            if guide and state and active and state.fails_over_now
+        renewal = self.renewal
+        visible_reports = {node: info for node, info in self.reports.items() if node == OWN or not alone}
+        state = compute_progress(renewal, visible_reports, active, now) if renewal else None
+        passive = next((node for node in visible_reports if node != active), "")
+        findings = (
+            check_failover(renewal.kind, visible_reports.get(passive), visible_reports[active], renewal.before, now)
+            if renewal and state and active and state.fails_over_now
             else ()
         )
-        return build_status(guide, state, against, known, dict.fromkeys(known, boot_time_s()), active, OWN, now)
+        return build_status(
+            renewal, state, findings, visible_reports, dict.fromkeys(visible_reports, boot_time_s()), active, OWN, now
+        )

@@ -9,6 +9,7 @@ from flask import Flask
 
 from .fake_agent import (
     FAILOVER,
+    FEATURE_SUPPORT,
     OWN_ID,
     PEER_ID,
     FakeAgent,
@@ -17,19 +18,19 @@ from .fake_agent import (
     data_status,
     files,
     files_tree,
-    following_status,
     kept_row,
-    peer_status,
+    make_follower_status,
+    make_peer_status,
+    make_unready_status,
     proof,
-    unready,
 )
 
 #: Pages that need arguments.
 _WITH_ARGUMENTS = {
     "settings": "?tab=settings",
     "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
-    "rehearsal_sheet": "rehearsal/sheets/00000001",
     "incident": f"history/incidents/{FAILOVER['id']}",
+    **{name: path for support in FEATURE_SUPPORT for name, path in support.PAGES_WITH_ARGUMENTS.items()},
 }
 _SILENT = "gateway-b stopped answering (no heartbeat on any link for 131 ms)"
 
@@ -47,7 +48,7 @@ def forming(agent: FakeAgent) -> None:
     agent.data = data_status(synchronous=False, follower=None)
     agent.since_s = 62.0
     agent.why = "it created the cluster"
-    created, now = (_ago(seconds) for seconds in (62.0, 0))
+    created, now = (_format_time_ago(seconds) for seconds in (62.0, 0))
     lane = {"node_id": OWN_ID, "name": "gateway-a", "periods": [{"since": created, "until": now, "state": "active"}]}
     _set_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
 
@@ -57,15 +58,15 @@ def healthy(agent: FakeAgent) -> None:
     agent.data = data_status()
     agent.verified = compared()
     agent.files = files(files_tree("synchronised"), role="active")
-    _took_over(agent, 17_280.0, "an operator requested a failover")
+    _record_takeover(agent, 17_280.0, "an operator requested a failover")
 
 
 def dead(agent: FakeAgent) -> None:
     healthy(agent)
-    agent.peer = {**peer_status(), "role": "unknown"}
+    agent.peer = {**make_peer_status(), "role": "unknown"}
     agent.paths_down = {"sync", "backup"}
     agent.data = data_status(synchronous=False, degraded_since_s=754.0)
-    agent.readiness = unready(proof("peer", "Heartbeats", "failed", "gateway-b is unreachable."))
+    agent.readiness = make_unready_status(proof("peer", "Heartbeats", "failed", "gateway-b is unreachable."))
     agent.alarms = [
         alarm(
             "peer",
@@ -74,7 +75,7 @@ def dead(agent: FakeAgent) -> None:
             "Check that gateway-b is powered on and its agent is running. Then check its cables.",
         )
     ]
-    _took_over(agent, 754.0, _SILENT)
+    _record_takeover(agent, 754.0, _SILENT)
 
 
 def failed_over(agent: FakeAgent) -> None:
@@ -83,15 +84,15 @@ def failed_over(agent: FakeAgent) -> None:
     fault = "no cable or carrier on lan0"
     agent.role = "passive"
     agent.phase = "following"
-    agent.peer = {**peer_status(), "role": "active"}
-    agent.data = following_status()
+    agent.peer = {**make_peer_status(), "role": "active"}
+    agent.data = make_follower_status()
     agent.files = files(files_tree("synchronised"))
     agent.health = [{"key": "no_carrier_0", "text": fault, "moves": True}]
-    agent.readiness = unready(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
+    agent.readiness = make_unready_status(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
     agent.alarms = [
         alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.", "Check its cable and switch port.", 12.0)
     ]
-    _took_over(agent, 12.0, f"gateway-a had a fault ({fault})")
+    _record_takeover(agent, 12.0, f"gateway-a had a fault ({fault})")
 
 
 def quarantine(agent: FakeAgent) -> None:
@@ -106,14 +107,14 @@ def quarantine(agent: FakeAgent) -> None:
             "Apply them again or discard them.",
         )
     ]
-    _took_over(agent, 2_400.0, _SILENT)
+    _record_takeover(agent, 2_400.0, _SILENT)
 
 
-def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
-    """Let the headline and the history tell of the same failover."""
+def _record_takeover(agent: FakeAgent, since_s: float, why: str) -> None:
+    """Set the same failover in the status and in the history."""
     agent.since_s = since_s
     agent.why = why
-    since, moved, until = (_ago(seconds) for seconds in (86_400, since_s, 0))
+    since, moved, until = (_format_time_ago(seconds) for seconds in (86_400, since_s, 0))
     other = agent.peer["role"] if agent.peer else "unknown"
     lanes = [
         {
@@ -134,12 +135,12 @@ def _took_over(agent: FakeAgent, since_s: float, why: str) -> None:
     _set_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
 
 
-def _ago(seconds: float) -> str:
+def _format_time_ago(seconds: float) -> str:
     return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
 
 
 def _set_history(agent: FakeAgent, **overrides: object) -> None:
-    overrides |= {"since": _ago(86_400), "until": _ago(0)}
+    overrides |= {"since": _format_time_ago(86_400), "until": _format_time_ago(0)}
     agent.verb_history = lambda **arguments: FakeAgent.verb_history(agent, **arguments) | overrides  # type: ignore[method-assign]
 
 
@@ -149,7 +150,7 @@ SCENES: dict[str, Callable[[FakeAgent], None]] = {
 
 
 def pages(app: Flask, prefix: str = "/network/cluster/") -> dict[str, str]:
-    """Return the address of everything of the extension that may be a page, by name. Some are fragments or files."""
+    """Return the URLs of the extension's pages, by name. Some are fragments or downloads."""
     rules = [rule for rule in app.url_map.iter_rules() if "GET" in (rule.methods or ()) and not rule.arguments]
     paths = [rule.rule.removeprefix(prefix) for rule in rules if rule.rule.startswith(prefix)]
     by_name = {path.replace("/", "-") or "status": path for path in paths if not path.startswith("api/")}

@@ -18,7 +18,7 @@ from .fake_agent import FakeAgent
 PUBLIC = {"/pair", "/peer"}
 
 
-#: A part of a path that varies: its converter with what it allows.
+#: Matches a variable part of a URL rule: its converter and the converter's arguments.
 PART = re.compile(r"<(?:(\w+)(?:\((\w+)[^)]*\))?:)?\w+>")
 
 
@@ -59,7 +59,7 @@ def test_a_viewer_is_refused_every_change(make_app: Any, formed: FakeAgent) -> N
 
 
 @pytest.mark.parametrize("answer", ["yes", 1, ("/login", 302), object()])
-def test_only_a_permission_of_true_grants_access(make_app: Any, formed: FakeAgent, answer: object) -> None:
+def test_permission_callable_must_return_true_to_grant_access(make_app: Any, formed: FakeAgent, answer: object) -> None:
     assert make_app(permission=lambda action: answer).test_client().get(PREFIX + "/").status_code == 403
 
 
@@ -149,7 +149,9 @@ def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, formed
         ({"json": {}, "headers": {"X-HSMX-Cluster": "1"}}, 200),
     ],
 )
-def test_api_needs_json_and_a_header(make_app: Any, formed: FakeAgent, options: Any, code: int) -> None:
+def test_rest_api_requires_a_json_body_and_the_csrf_header(
+    make_app: Any, formed: FakeAgent, options: Any, code: int
+) -> None:
     assert make_app().test_client().post(PREFIX + "/api/failover", **options).status_code == code
 
 
@@ -176,13 +178,13 @@ def test_an_oversized_form_is_refused(make_app: Any, formed: FakeAgent) -> None:
     for path in ("/networks/add/list", "/failover", "/"):
         assert client.post(PREFIX + path, data=b"x=" + bytes(MAX_FORM), **form).status_code == 413
         endless = {"Transfer-Encoding": "chunked"}
-        environ = {"wsgi.input": _Endless(), "wsgi.input_terminated": True}
+        environ = {"wsgi.input": _EndlessStream(), "wsgi.input_terminated": True}
         answer = client.post(PREFIX + path, headers=endless, environ_overrides=environ, **form)
         assert answer.status_code == 413
     assert formed.calls == []
 
 
-class _Endless:
+class _EndlessStream:
     def read(self, *_size: int) -> bytes:
         raise AssertionError("it must not be read")
 
@@ -198,12 +200,12 @@ def test_pages_refuse_a_json_body(make_app: Any, formed: FakeAgent, body: str) -
             assert client.post(path, data=body, content_type="application/json").status_code < 500, path
 
 
-def test_each_reply_with_secrets_has_a_mask(app: Flask) -> None:
+def test_each_reply_with_secrets_is_masked_for_viewers(app: Flask) -> None:
     verbs = ("settings", "status", "events", "incident", "quarantine", "quarantine_row", "quarantine_value")
     assert [verb for verb in (*verbs, "swept", "verified") if not masks.has_mask(verb)] == []
 
 
-def test_a_viewer_gets_no_reply_whose_mask_fails(
+def test_viewer_gets_no_reply_if_masking_its_secrets_fails(
     make_app: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     viewer = make_app(TESTING=False, permission=lambda action: action == "view").test_client()

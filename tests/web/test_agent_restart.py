@@ -26,8 +26,8 @@ def without_app(result: str, took_ms: float | None = 1) -> Json:
 
 
 @dataclass
-class Restart:
-    """The command, with a clock on which each poll takes a second."""
+class RestartHarness:
+    """Runs the restart command with a fake clock, on which each poll takes a second."""
 
     app: Flask
     monkeypatch: pytest.MonkeyPatch
@@ -56,8 +56,8 @@ class Restart:
 
 
 @pytest.fixture
-def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> Restart:
-    return Restart(app, monkeypatch)
+def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> RestartHarness:
+    return RestartHarness(app, monkeypatch)
 
 
 @pytest.mark.parametrize(
@@ -70,14 +70,16 @@ def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> Restart:
     ],
     ids=["quick app", "slow app that has changed", "slow app", "broken app"],
 )
-def test_restart_returns_once_no_further_restart_is_pending(restart: Restart, statuses: list[Json | None]) -> None:
+def test_restart_returns_once_no_further_restart_is_pending(
+    restart: RestartHarness, statuses: list[Json | None]
+) -> None:
     result = restart.run(*statuses)
     assert result.exit_code == 0, result.output
     assert restart.polls == len(statuses)
     assert "still loading" not in result.output
 
 
-def test_the_command_stops_waiting_for_an_app_that_hangs(restart: Restart) -> None:
+def test_restart_command_stops_waiting_for_an_app_that_hangs(restart: RestartHarness) -> None:
     result = restart.run(without_app(LOADING))
     assert result.exit_code == 0
     assert "still loading" in result.output
@@ -85,7 +87,7 @@ def test_the_command_stops_waiting_for_an_app_that_hangs(restart: Restart) -> No
 
 
 @pytest.mark.parametrize("before", [FORMER, without_app(RESTARTING)], ids=["first restart", "second restart"])
-def test_restart_fails_if_the_agent_does_not_come_back(restart: Restart, before: Json) -> None:
+def test_restart_fails_if_the_agent_does_not_come_back(restart: RestartHarness, before: Json) -> None:
     result = restart.run(before, None)
     assert result.exit_code
     assert "did not come back" in result.output

@@ -23,7 +23,7 @@ def test_get_requests_return_the_agents_replies(client: Any, formed: FakeAgent, 
     assert answer.json == getattr(formed, "verb_" + path.replace("-", "_"))()
 
 
-def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
+def test_rest_events_are_paginated(client: Any, formed: FakeAgent) -> None:
     events = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
     assert [event["id"] for event in events] == [49, 48, 47]
     client.get(f"{PREFIX}/api/events?limit=500")
@@ -99,7 +99,7 @@ def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> 
     assert post(client, "preflight", settings=cluster_settings()).json["findings"] == []
 
 
-def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
+def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent) -> None:
     settings = cluster_settings()
     settings["advanced"]["heartbeat_ms"] = 2000
     answer = post(client, "settings", settings=settings, base_revision=1)
@@ -189,7 +189,7 @@ def test_body_that_is_not_a_json_object_is_refused(client: Any, formed: FakeAgen
     assert formed.calls == []
 
 
-def test_requests_fail_without_the_agent(client: Any) -> None:
+def test_rest_requests_fail_without_the_agent(client: Any) -> None:
     answer = client.get(f"{PREFIX}/api/status")
     assert answer.status_code == 503
     assert answer.json["error"]["code"] == "agent_unavailable"

@@ -62,7 +62,7 @@ OWN_KEYS = (
 
 
 @pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
-def test_custom_key_is_dropped_at_every_depth(key: str) -> None:
+def test_custom_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) -> None:
     for settings in examples().values():
         data = to_dict(settings)
         lists = [rows for rows in data.values() if isinstance(rows, list)]
@@ -72,7 +72,7 @@ def test_custom_key_is_dropped_at_every_depth(key: str) -> None:
         assert data == to_dict(settings)
 
 
-def test_similar_short_key_beside_the_known_key_is_no_misspelling() -> None:
+def test_short_key_similar_to_a_present_key_is_not_treated_as_a_typo() -> None:
     assert drop_own_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import PeerUnavailable
 from flask_hsmx_cluster.replication.quarantine import text
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, data_status, put_aside
+from .fake_agent import OWN_ID, PEER_ID, FakeAgent, data_status, make_archive
 
 PAGE = PREFIX + "/aside"
 FORMER = "_20290102030405"
@@ -21,9 +21,9 @@ FORMER = "_20290102030405"
 
 @pytest.fixture
 def with_archives(formed: FakeAgent) -> FakeAgent:
-    """The other gateway has put something aside, twice."""
+    """The other gateway has two archives."""
     formed.data = data_status()
-    formed.aside[PEER_ID] = [put_aside(), put_aside(FORMER, kept_at="", tables=60)]
+    formed.aside[PEER_ID] = [make_archive(), make_archive(FORMER, kept_at="", tables=60)]
     return formed
 
 
@@ -69,7 +69,7 @@ def test_archive_page_reports_an_unreachable_gateway(client: Any, with_archives:
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
 
 
-def test_nothing_is_deleted_without_permission_or_token(make_app: Any, with_archives: FakeAgent) -> None:
+def test_archive_is_not_deleted_without_permission_or_token(make_app: Any, with_archives: FakeAgent) -> None:
     form = {"node": PEER_ID, "name": "hsmx_cluster_aside", "sure": "y"}
     answer = make_app().test_client().post(f"{PAGE}/delete", data=form)
     assert answer.status_code == 409
@@ -84,7 +84,7 @@ def test_nothing_is_deleted_without_permission_or_token(make_app: Any, with_arch
 
 def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives: FakeAgent) -> None:
     name = """x'; rm -rf / #"<b>\u202e"""
-    with_archives.aside[PEER_ID] = [put_aside(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
+    with_archives.aside[PEER_ID] = [make_archive(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "<b>" not in answer.text
     assert "\u202e" not in answer.text

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..support.chromium import CHROMIUM, chromium
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, following_status, peer_status
+from .fake_agent import FakeAgent, make_follower_status, make_peer_status
 
 playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
 pytestmark = [
@@ -58,7 +58,7 @@ def page(browser: Any, app: Flask) -> Iterator[Any]:
         server.server_close()
 
 
-def test_the_status_changes_in_place(page: Any, formed: FakeAgent) -> None:
+def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.evaluate("""() => {
       window.button = document.querySelector("[data-dialog=hsmx-maintenance]");
@@ -93,20 +93,20 @@ def test_a_failover_is_confirmed_although_its_answer_is_lost(page: Any, formed: 
     page.get_by_text("gateway-b is active now.").wait_for()
 
 
-def test_the_first_copy_can_be_watched(page: Any, formed: FakeAgent) -> None:
+def test_status_page_shows_the_progress_of_the_initial_copy(page: Any, formed: FakeAgent) -> None:
     step = "Copying the other gateway's data"
     formed.role = "passive"
-    formed.peer = {**peer_status(), "role": "active"}
-    formed.data = following_status(step=step, done=10, total=5000, copying=True, under_way=True)
+    formed.peer = {**make_peer_status(), "role": "active"}
+    formed.data = make_follower_status(step=step, done=10, total=5000, copying=True, under_way=True)
     page.goto(PREFIX + "/")
     bar = page.get_by_role("progressbar", name="Initial copy")
     assert bar.evaluate("bar => [bar.value, bar.max]") == [10, 5000]
-    formed.data = following_status(step=step, done=4000, total=5000, copying=True, under_way=True)
+    formed.data = make_follower_status(step=step, done=4000, total=5000, copying=True, under_way=True)
     page.get_by_text("4,000 of 5,000 rows").wait_for()
     assert bar.evaluate("bar => bar.position") == 0.8
-    formed.data = following_status(step=step, copying=True, under_way=True)
+    formed.data = make_follower_status(step=step, copying=True, under_way=True)
     page.locator("progress:indeterminate").wait_for()
-    formed.data = following_status()
+    formed.data = make_follower_status()
     page.get_by_text("This gateway replicates from gateway-b.").wait_for()
     assert bar.count() == 0
     formed.data = None
@@ -114,7 +114,7 @@ def test_the_first_copy_can_be_watched(page: Any, formed: FakeAgent) -> None:
     assert page.complaints == []
 
 
-def test_a_dialog_says_what_will_happen(page: Any, formed: FakeAgent) -> None:
+def test_confirmation_dialog_describes_the_planned_action(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Fail over …").click()
     dialog = page.get_by_role("dialog")
@@ -128,7 +128,7 @@ def test_a_dialog_says_what_will_happen(page: Any, formed: FakeAgent) -> None:
     assert page.complaints == []
 
 
-def test_fetch_fills_the_other_column(page: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_in_the_peers_column(page: Any, formed: FakeAgent) -> None:
     page.goto(SETTINGS)
     page.fill("#sync-other-address", "")
     page.get_by_role("button", name="Fetch from gateway-b").click()
@@ -153,7 +153,7 @@ def test_choosing_a_port_fills_in_its_address(page: Any, agent: FakeAgent) -> No
     assert page.complaints == []
 
 
-def test_the_address_moves_to_the_other_gateway(page: Any, formed: FakeAgent) -> None:
+def test_diagram_moves_the_virtual_ip_to_the_new_active_gateway(page: Any, formed: FakeAgent) -> None:
     page.goto(SETTINGS)
     page.fill("#vip0-address", "10.0.0.123/24")
     page.evaluate("document.querySelector('[data-hsmx]').dataset.node = 'the other one'")
@@ -166,7 +166,7 @@ def test_the_address_moves_to_the_other_gateway(page: Any, formed: FakeAgent) ->
     page.locator("[data-hsmx][data-node^='aaaa']").wait_for()
 
 
-def test_what_was_said_goes_when_the_role_changes(page: Any, formed: FakeAgent) -> None:
+def test_failover_message_disappears_when_the_role_changes_again(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Fail over …").click()
     page.get_by_role("dialog").get_by_role("button", name="Fail over").click()
@@ -175,12 +175,14 @@ def test_what_was_said_goes_when_the_role_changes(page: Any, formed: FakeAgent) 
     page.get_by_text("gateway-b is active now.").wait_for(state="detached")
 
 
-def test_the_answer_to_what_was_pressed_is_waited_for(page: Any, formed: FakeAgent, monkeypatch: Any) -> None:
+def test_page_waits_for_a_slow_form_response_despite_a_status_change(
+    page: Any, formed: FakeAgent, monkeypatch: Any
+) -> None:
     leave = formed.verb_leave
 
     def slow(force: bool = False) -> Any:
         answer = leave(force)
-        time.sleep(2.5)  # the status says long since that there is no cluster
+        time.sleep(2.5)  # meanwhile, polls already report that there is no cluster
         return answer
 
     monkeypatch.setattr(formed, "verb_leave", slow)
@@ -191,7 +193,7 @@ def test_the_answer_to_what_was_pressed_is_waited_for(page: Any, formed: FakeAge
     assert page.complaints == []
 
 
-def test_agent_goes_and_comes_back(page: Any, formed: FakeAgent) -> None:
+def test_open_page_recovers_after_an_agent_outage(page: Any, formed: FakeAgent) -> None:
     page.goto(PREFIX + "/")
     page.route(
         "**/status.json*",
@@ -210,7 +212,7 @@ CUT_OFF = """() => [...document.querySelectorAll(".hsmx-scroll")]
   .filter((node) => node.scrollWidth > node.clientWidth).map((node) => node.innerText.slice(0, 60))"""
 
 
-def test_phone_has_no_sideways_scrolling(page: Any, formed: FakeAgent) -> None:
+def test_pages_do_not_scroll_horizontally_on_a_phone(page: Any, formed: FakeAgent) -> None:
     page.set_viewport_size({"width": 360, "height": 740})
     assert formed.settings is not None
     network = {"address": "2001:db8:1111:2222::1/64", "port": "lan0.100", "name": "guests, 2nd floor"}
@@ -250,10 +252,10 @@ def test_phone_has_no_sideways_scrolling(page: Any, formed: FakeAgent) -> None:
         assert page.evaluate(CUT_OFF) == [], "no column of a table is out of sight"
 
 
-def test_long_words_of_an_event_do_not_widen_a_phones_page(page: Any, formed: FakeAgent) -> None:
+def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, formed: FakeAgent) -> None:
     long = "interface-" + "x" * 80
-    told = formed.verb_events(1)["events"][0] | {"text": long, "evidence": [long], "kind": "alarm_carrier_" + "x" * 60}
-    formed.verb_events = lambda **_: {"events": [told]}  # type: ignore[method-assign]
+    event = formed.verb_events(1)["events"][0] | {"text": long, "evidence": [long], "kind": "alarm_carrier_" + "x" * 60}
+    formed.verb_events = lambda **_: {"events": [event]}  # type: ignore[method-assign]
     formed.alarms = [{"key": "x", "severity": "critical", "text": long, "remedy": long, "since_s": 1.0}]
     page.set_viewport_size({"width": 390, "height": 844})
     for path in ("/events", "/"):
@@ -261,7 +263,7 @@ def test_long_words_of_an_event_do_not_widen_a_phones_page(page: Any, formed: Fa
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
 
 
-def test_aliases_are_pasted_found_and_removed(page: Any, formed: FakeAgent) -> None:
+def test_aliases_can_be_pasted_searched_and_removed(page: Any, formed: FakeAgent) -> None:
     page.goto(SETTINGS)
     page.get_by_role("link", name="IP aliases and networks").click()
     page.get_by_text("Add many IP aliases").click()
@@ -305,7 +307,7 @@ def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any,
     assert not page.complaints
 
 
-def test_somebody_is_told_of_alarms_and_that_is_tested(page: Any, formed: FakeAgent) -> None:
+def test_notification_target_can_be_added_and_tested(page: Any, formed: FakeAgent) -> None:
     page.goto(SETTINGS)
     page.get_by_role("link", name="Notifications").click()
     page.get_by_text("Nobody is notified of alarms yet").wait_for()
@@ -333,4 +335,6 @@ def test_somebody_is_told_of_alarms_and_that_is_tested(page: Any, formed: FakeAg
     page.get_by_role("link", name="Change night").click()
     page.get_by_role("button", name="Remove night").click()
     page.get_by_text("Nobody is notified of alarms yet").wait_for()
-    assert not [one for one in page.complaints if "422" not in one], "422: the form that was not complete"
+    assert not [complaint for complaint in page.complaints if "422" not in complaint], (
+        "422: the form that was not complete"
+    )

@@ -9,11 +9,20 @@ import pytest
 from tests.browser.looks import VIEWS, flaws
 
 from .conftest import PREFIX
-from .fake_agent import PEER_ID, FakeAgent, compared, comparing, conflict_of, data_status, kept_row, peer_status
+from .fake_agent import (
+    PEER_ID,
+    FakeAgent,
+    compared,
+    conflict_of,
+    data_status,
+    kept_row,
+    make_peer_status,
+    make_running_comparison,
+)
 from .test_browser import browser, page, pytestmark  # noqa: F401  # fixtures, and where they are possible
 
 
-def scene(agent: FakeAgent) -> None:
+def set_up_data_pages(agent: FakeAgent) -> None:
     long = {"id": "1", "note": "x" * 400, "name": "Maria-Antonia von und zu Hohenlohe"}
     agent.keep(
         PEER_ID,
@@ -35,12 +44,12 @@ PAGES = {
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_no_page_is_faint_wide_or_nameless(page: Any, formed: FakeAgent, view: str) -> None:  # noqa: F811
-    scene(formed)
-    formed.peer = {**peer_status(), "role": "unknown"}
+def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: FakeAgent, view: str) -> None:  # noqa: F811
+    set_up_data_pages(formed)
+    formed.peer = {**make_peer_status(), "role": "unknown"}
     page.set_viewport_size(VIEWS[view]["viewport"])
     page.emulate_media(color_scheme=VIEWS[view]["color_scheme"])
-    for verified in (compared(), compared("public.voucher"), comparing()):
+    for verified in (compared(), compared("public.voucher"), make_running_comparison()):
         formed.verified = verified
         for name, path in PAGES.items():
             page.goto(PREFIX + path)
@@ -49,29 +58,29 @@ def test_no_page_is_faint_wide_or_nameless(page: Any, formed: FakeAgent, view: s
     page.get_by_role("button", name="Apply again").click()
     page.get_by_text("This change has a conflict").first.wait_for()
     assert flaws(page) == {}
-    assert [one for one in page.complaints if "409" not in one] == []
+    assert [complaint for complaint in page.complaints if "409" not in complaint] == []
 
 
-def test_a_comparison_is_followed_to_its_end(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_comparison_page_updates_until_the_comparison_ends(page: Any, formed: FakeAgent) -> None:  # noqa: F811
     formed.data = data_status()
     page.goto(PREFIX + "/verify")
     page.get_by_role("button", name="Compare now").click()
     page.get_by_text("Starting.").wait_for()
-    formed.verified = comparing()
+    formed.verified = make_running_comparison()
     page.get_by_text("280,000 of 360,100 rows").wait_for()
     bar = page.get_by_role("progressbar", name="Comparison")
     assert bar.evaluate("bar => [bar.value, bar.max]") == [280000, 360100]
     formed.verified = compared()
     page.get_by_text("Both gateways have the same data.").wait_for()
     page.get_by_role("button", name="Compare now").wait_for()
-    asked = len(formed.calls)
+    call_count = len(formed.calls)
     page.wait_for_timeout(2500)
-    assert len(formed.calls) == asked, "what is over is not asked for"
+    assert len(formed.calls) == call_count, "what is over is not asked for"
     assert page.complaints == []
 
 
-def test_all_rows_of_a_page_are_ticked_at_once(page: Any, formed: FakeAgent) -> None:  # noqa: F811
-    scene(formed)
+def test_select_all_ticks_every_row_of_the_page(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+    set_up_data_pages(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     everything = page.get_by_label("Select all on this page")
     boxes = page.locator("input[name=id]")
@@ -85,8 +94,8 @@ def test_all_rows_of_a_page_are_ticked_at_once(page: Any, formed: FakeAgent) -> 
     assert page.complaints == []
 
 
-def test_what_is_under_way_is_followed_to_its_end_and_stopped(page: Any, formed: FakeAgent) -> None:  # noqa: F811
-    scene(formed)
+def test_running_bulk_action_updates_its_progress_and_can_be_stopped(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+    set_up_data_pages(formed)
     formed.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     page.get_by_role("link", name="Discard all").click()
@@ -99,8 +108,8 @@ def test_what_is_under_way_is_followed_to_its_end_and_stopped(page: Any, formed:
     assert page.complaints == []
 
 
-def test_rows_are_chosen_and_discarded_by_keyboard(page: Any, formed: FakeAgent) -> None:  # noqa: F811
-    scene(formed)
+def test_quarantined_rows_are_selected_and_discarded_by_keyboard(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+    set_up_data_pages(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     page.locator("input[name=id]").first.focus()
     page.keyboard.press("Space")

@@ -19,8 +19,8 @@ BATCH = "1" * 32
 
 
 @pytest.fixture
-def waiting(formed: FakeAgent) -> FakeAgent:
-    """Three rows wait on the other gateway; one of another table and rejoin."""
+def with_quarantine(formed: FakeAgent) -> FakeAgent:
+    """The peer has three quarantined rows; one is from another table and another resync."""
     formed.keep(
         PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete", batch=BATCH)
     )
@@ -37,26 +37,28 @@ def bulk_calls(agent: FakeAgent) -> list[dict[str, Any]]:
     return [arguments for verb, arguments in agent.calls if verb == "sweep"]
 
 
-def states(agent: FakeAgent) -> list[str]:
+def list_states(agent: FakeAgent) -> list[str]:
     return [row["state"] for row in agent.quarantine[PEER_ID]]
 
 
 # ---- the page ----
 
 
-def test_bulk_action_asks_for_confirmation(client: Any, waiting: FakeAgent) -> None:
+def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: FakeAgent) -> None:
     page = get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
     assert "Discard 2 changes?" in page
     assert "voucher 8841 created" in page
     assert "Written on gateway-b" in page
-    assert not bulk_calls(waiting)
+    assert not bulk_calls(with_quarantine)
     answer = client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": ["1", "2"], "upto": "0"})
     assert answer.status_code == 303
-    assert states(waiting) == ["discarded", "discarded", "kept"]
+    assert list_states(with_quarantine) == ["discarded", "discarded", "kept"]
     assert "2 changes were discarded." in get_page(client, answer.location)
 
 
-def test_bulk_action_takes_one_table_or_resync_and_no_newer_change(client: Any, waiting: FakeAgent) -> None:
+def test_bulk_action_covers_one_table_or_resync_and_skips_newer_changes(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
     assert "All pages of this list: 2 changes" in page
     path = page.split('">Discard all')[0].rpartition('href="')[2]
@@ -64,19 +66,19 @@ def test_bulk_action_takes_one_table_or_resync_and_no_newer_change(client: Any, 
     assert "Discard 2 changes?" in page
     assert "<dd>public.voucher</dd>" in page
     assert 'name="upto" value="3"' in page
-    waiting.keep(PEER_ID, kept_row(4))
+    with_quarantine.keep(PEER_ID, kept_row(4))
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
-    assert states(waiting) == ["discarded", "discarded", "kept", "kept"]
+    assert list_states(with_quarantine) == ["discarded", "discarded", "kept", "kept"]
     page = get_page(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
     assert "Apply 1 change again?" in page
     assert "<dt>Resync:</dt>" in page
     assert f'name="batch" value="{BATCH}"' in page
     client.post(MANY, data={"action": "reapply", "node": PEER_ID, "batch": BATCH, "upto": "4"})
-    assert states(waiting) == ["discarded", "discarded", "reapplied", "kept"]
+    assert list_states(with_quarantine) == ["discarded", "discarded", "reapplied", "kept"]
 
 
-def test_list_is_filtered_by_resync(client: Any, waiting: FakeAgent) -> None:
+def test_quarantine_list_is_filtered_by_resync(client: Any, with_quarantine: FakeAgent) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
@@ -84,7 +86,7 @@ def test_list_is_filtered_by_resync(client: Any, waiting: FakeAgent) -> None:
     assert f"batch={BATCH}&format=csv" in page
 
 
-def test_discarded_changes_can_be_restored(client: Any, waiting: FakeAgent) -> None:
+def test_discarded_changes_can_be_restored(client: Any, with_quarantine: FakeAgent) -> None:
     client.post(MANY, data={"action": "discard", "node": PEER_ID, "upto": "3"})
     page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     assert "Restore all" in page
@@ -92,12 +94,12 @@ def test_discarded_changes_can_be_restored(client: Any, waiting: FakeAgent) -> N
     assert page.count('name="id"') == 3
     assert "Restore …" in get_page(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
-    assert states(waiting) == ["discarded", "kept", "discarded"]
+    assert list_states(with_quarantine) == ["discarded", "kept", "discarded"]
 
 
-def test_discarded_changes_are_deleted_after_a_question(client: Any, run: Any, waiting: FakeAgent) -> None:
+def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any, with_quarantine: FakeAgent) -> None:
     assert "Delete all" not in get_page(client, f"{PAGE}?node={PEER_ID}")
-    waiting.verb_discard([1, 2], PEER_ID)
+    with_quarantine.verb_discard([1, 2], PEER_ID)
     page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     page = get_page(client, page.split('">Delete all')[0].rpartition('href="')[2])
     assert "Delete 2 changes permanently?" in page
@@ -105,12 +107,14 @@ def test_discarded_changes_are_deleted_after_a_question(client: Any, run: Any, w
     client.post(MANY, data={"action": "delete", "node": PEER_ID, "state": "discarded", "id": "1"})
     assert "Delete 1 change permanently?" in run("database", "delete", "2", "--on", "gateway-b", code=1).stderr
     assert "1 change was deleted." in run("database", "delete", "--all", "--yes", "--on", "gateway-b").output
-    assert states(waiting) == ["deleted", "deleted", "kept"]
+    assert list_states(with_quarantine) == ["deleted", "deleted", "kept"]
 
 
-def test_the_question_counts_what_was_committed_with_the_selection(client: Any, run: Any, waiting: FakeAgent) -> None:
-    listed = waiting.verb_quarantine
-    waiting.verb_quarantine = lambda **only: {**listed(**only), "affected": 3}  # type: ignore[method-assign]
+def test_confirmation_counts_other_changes_of_the_selected_transactions(
+    client: Any, run: Any, with_quarantine: FakeAgent
+) -> None:
+    listed = with_quarantine.verb_quarantine
+    with_quarantine.verb_quarantine = lambda **only: {**listed(**only), "affected": 3}  # type: ignore[method-assign]
     for text in (
         get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=3"),
         get_page(client, f"{MANY}?action=discard&node={PEER_ID}&table=public.room&all=1"),
@@ -122,13 +126,15 @@ def test_the_question_counts_what_was_committed_with_the_selection(client: Any, 
 
 @pytest.mark.parametrize("command", ["reapply", "discard", "restore", "delete"])
 @pytest.mark.parametrize("only", [["--table", "public.room"], ["--resync", BATCH], ["--all"]])
-def test_ids_together_with_a_filter_are_refused(run: Any, waiting: FakeAgent, command: str, only: list[str]) -> None:
+def test_row_ids_together_with_a_filter_are_refused(
+    run: Any, with_quarantine: FakeAgent, command: str, only: list[str]
+) -> None:
     assert "both by id and by a filter" in run("database", command, "1", *only, "--on", "gateway-b", code=1).stderr
-    assert states(waiting) == ["kept"] * 3
+    assert list_states(with_quarantine) == ["kept"] * 3
 
 
-def test_conflicts_are_listed_with_their_reason(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[2] = conflict_of()
+def test_bulk_action_conflicts_are_listed_with_their_reason(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.conflict_of[2] = conflict_of()
     answer = client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"})
     page = get_page(client, answer.location)
     assert "2 changes were applied again. 1 change has a conflict and stays in quarantine." in page
@@ -136,8 +142,8 @@ def test_conflicts_are_listed_with_their_reason(client: Any, waiting: FakeAgent)
     assert "voucher 8842 created" in page
 
 
-def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, waiting: FakeAgent) -> None:
-    waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000, "unfit": 10, "left_s": 90.0}
+def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.sweeping = {"under_way": True, "total": 120000, "done": 30000, "unfit": 10, "left_s": 90.0}
     page = get_page(client, client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"}).location)
     assert 'value="30010" max="120000"' in page
     assert "30,010 of 120,000" in page
@@ -151,8 +157,8 @@ def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, wait
     assert "The action was stopped." in part
 
 
-def test_error_of_a_bulk_action_is_shown(client: Any, waiting: FakeAgent) -> None:
-    waiting.swept = {
+def test_error_of_a_bulk_action_is_shown(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.swept = {
         **NOT_SWEPT,
         "action": "reapply",
         "total": 9,
@@ -165,7 +171,7 @@ def test_error_of_a_bulk_action_is_shown(client: Any, waiting: FakeAgent) -> Non
     assert "for the remaining changes" in answer.text
 
 
-def test_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -> None:
+def test_bulk_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 41)))
     page = get_page(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
     assert "and 35 more" in page
@@ -191,13 +197,13 @@ def test_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -
         {"action": "discard", "upto": "all"},
     ],
 )
-def test_invalid_selection_starts_nothing(client: Any, waiting: FakeAgent, data: dict[str, Any]) -> None:
+def test_invalid_selection_starts_no_bulk_action(client: Any, with_quarantine: FakeAgent, data: dict[str, Any]) -> None:
     assert client.post(MANY, data={"node": PEER_ID, **data}).status_code == 409
-    assert not bulk_calls(waiting)
+    assert not bulk_calls(with_quarantine)
     assert client.get(MANY, query_string={"node": PEER_ID, **data}).status_code == 409
 
 
-def test_viewer_cannot_start_a_bulk_action(make_app: Any, waiting: FakeAgent) -> None:
+def test_viewer_cannot_start_a_bulk_action(make_app: Any, with_quarantine: FakeAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     assert client.get(f"{MANY}?action=discard&all=1&node={PEER_ID}").status_code == 403
@@ -209,13 +215,13 @@ def test_viewer_cannot_start_a_bulk_action(make_app: Any, waiting: FakeAgent) ->
 # ---- REST ----
 
 
-def test_bulk_action_runs_by_rest(client: Any, waiting: FakeAgent) -> None:
+def test_bulk_action_runs_by_rest(client: Any, with_quarantine: FakeAgent) -> None:
     header = {"X-HSMX-Cluster": "1"}
     path = PREFIX + "/api/data/quarantine"
     assert client.get(f"{path}?node={PEER_ID}&batch={BATCH}").json["total"] == 1
     order = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": 3}
     assert client.post(f"{path}/sweep", json=order).status_code == 403
-    assert not bulk_calls(waiting)
+    assert not bulk_calls(with_quarantine)
     assert client.post(f"{path}/sweep", json=order, headers=header).json["done"] == 2
     assert client.get(f"{path}/sweep?node={PEER_ID}").json["action"] == "discard"
     assert client.post(f"{path}/sweep-stop", json={"node": PEER_ID}, headers=header).json["stopped"]
@@ -225,15 +231,15 @@ def test_bulk_action_runs_by_rest(client: Any, waiting: FakeAgent) -> None:
 # ---- the command line ----
 
 
-def test_bulk_action_runs_from_the_command_line(run: Any, waiting: FakeAgent) -> None:
+def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: FakeAgent) -> None:
     result = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
     assert "Discard 2 changes?" in result.stderr
-    assert not bulk_calls(waiting), "nobody has said yes"
+    assert not bulk_calls(with_quarantine), "nobody has said yes"
     assert (
         "2 changes were discarded."
         in run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
     )
-    assert bulk_calls(waiting)[-1] == {
+    assert bulk_calls(with_quarantine)[-1] == {
         "action": "discard",
         "upto": 3,
         "node": PEER_ID,
@@ -241,7 +247,7 @@ def test_bulk_action_runs_from_the_command_line(run: Any, waiting: FakeAgent) ->
         "batch": "",
     }
     assert "1 change was restored." in run("database", "restore", "2", "--on", "gateway-b").output
-    waiting.conflict_of[2] = conflict_of()
+    with_quarantine.conflict_of[2] = conflict_of()
     result = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
     assert "1 change was applied again. 1 change has a conflict" in result.output
     assert "The row was also changed on the active gateway: 1; 2: voucher 8842" in result.output
@@ -251,17 +257,19 @@ def test_bulk_action_runs_from_the_command_line(run: Any, waiting: FakeAgent) ->
     assert "one change at a time" in run("database", "reapply", "1", "2", "--overwrite", code=1).stderr
 
 
-def test_command_waits_and_prints_the_progress(run: Any, waiting: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bulk_command_waits_and_prints_the_progress(
+    run: Any, with_quarantine: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
-    waiting.sweeping = {"under_way": True, "total": 120000, "done": 30000}
+    with_quarantine.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     after = iter([{}, {"under_way": False, "done": 120000}])
-    monkeypatch.setattr(waiting, "verb_swept", lambda node: waiting.swept | next(after))
+    monkeypatch.setattr(with_quarantine, "verb_swept", lambda node: with_quarantine.swept | next(after))
     result = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
     assert result.stderr.count("30,000 of 120,000") == 2
     assert "120,000 changes were discarded." in result.output
 
 
-def test_unreachable_gateway_is_reported(run: Any, client: Any, waiting: FakeAgent) -> None:
-    waiting.refusals["sweep"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+def test_bulk_action_reports_an_unreachable_gateway(run: Any, client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.refusals["sweep"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     assert "does not answer" in run("database", "restore", "1", "--on", "gateway-b", code=1).stderr
     assert client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": "1"}).status_code == 502

@@ -26,11 +26,11 @@ from .fake_agent import (
     FakeAgent,
     cluster_settings,
     compared,
-    comparing,
     conflict_of,
     data_status,
-    following_status,
     kept_row,
+    make_follower_status,
+    make_running_comparison,
 )
 from .test_settings_page import kinds_recorded
 
@@ -67,7 +67,7 @@ def test_create_forms_a_cluster_and_prints_a_pairing_code(app: Flask, agent: Fak
     assert run_json(app, "pairing-code")["code"] == CODE
 
 
-def test_create_passes_on_every_option(app: Flask, agent: FakeAgent) -> None:
+def test_create_command_sends_every_option_to_the_agent(app: Flask, agent: FakeAgent) -> None:
     result = run(
         app,
         *CREATE,
@@ -113,7 +113,7 @@ def test_create_refuses_a_malformed_address(app: Flask, agent: FakeAgent, virtua
     assert agent.calls == []
 
 
-def test_findings_go_to_stderr(app: Flask, agent: FakeAgent) -> None:
+def test_validation_findings_are_printed_to_stderr(app: Flask, agent: FakeAgent) -> None:
     result = run(app, *CREATE, "--heartbeat-ms", "2000")
     assert result.exit_code == 1
     assert result.stdout == ""
@@ -129,7 +129,7 @@ def test_errors_are_printed_as_json(app: Flask, agent: FakeAgent) -> None:
     assert error["findings"][0]["field"] == "advanced.lease_s"
 
 
-def test_join_forms_the_pair(app: Flask, agent: FakeAgent) -> None:
+def test_join_command_pairs_the_two_gateways(app: Flask, agent: FakeAgent) -> None:
     received: list[str] = []
 
     def listener(sender: object, peer: str) -> None:
@@ -214,7 +214,7 @@ def test_status_shows_the_replication_state(app: Flask, formed: FakeAgent) -> No
 
 def test_status_shows_the_initial_copy(app: Flask, formed: FakeAgent) -> None:
     formed.role = "passive"
-    formed.data = following_status(
+    formed.data = make_follower_status(
         step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
     )
     text = run(app, "database", "status").stdout
@@ -285,7 +285,7 @@ def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) 
     assert "--keep" not in run(app, "settings").stdout
 
 
-def test_events_are_listed(app: Flask, formed: FakeAgent) -> None:
+def test_events_command_lists_the_events(app: Flask, formed: FakeAgent) -> None:
     assert [event["id"] for event in run_json(app, "events", "--limit", "2")["events"]] == [120, 119]
     assert "Event 49" in run(app, "events", "--before", "50").stdout
 
@@ -299,7 +299,7 @@ def test_preflight_prints_its_checks(app: Flask, agent: FakeAgent) -> None:
     assert "Set them." in result.stdout
 
 
-def test_settings_are_printed(app: Flask, formed: FakeAgent) -> None:
+def test_settings_command_prints_the_settings(app: Flask, formed: FakeAgent) -> None:
     assert run_json(app, "settings") == formed.verb_settings()
     text = run(app, "settings").stdout
     assert "10.0.0.100/24 on lan0" in text
@@ -426,7 +426,7 @@ def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAg
             json.loads(result.stdout)
 
 
-def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
+def test_a_row_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1))
     formed.conflict_of[1] = conflict_of(seen="")
     result = run(app, "database", "reapply", "1")
@@ -438,9 +438,9 @@ def test_a_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None
     assert "0 changes were discarded" in run(app, "database", "discard", "1").stdout
 
 
-def test_verify_prints_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_verify_command_prints_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr(formed, "verb_verify", comparing)
+    monkeypatch.setattr(formed, "verb_verify", make_running_comparison)
     formed.verified = compared("public.voucher")
     result = run(app, "verify")
     assert result.exit_code == 1
@@ -463,7 +463,7 @@ def test_replace_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: 
 # ---- signals ----
 
 
-def test_watch_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
+def test_watch_command_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
     received: list[tuple[str, int]] = []
 
     def record_signal(_sender: object, kind: str, id: int, **_rest: object) -> None:
@@ -494,8 +494,8 @@ def test_quarantine_actions_send_signals(app: Flask, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1), kept_row(2))
     received: list[dict[str, object]] = []
 
-    def record_signal(_sender: object, **told: object) -> None:
-        received.append(told)
+    def record_signal(_sender: object, **signal_arguments: object) -> None:
+        received.append(signal_arguments)
 
     with (
         signals.quarantine_reapplied.connected_to(record_signal),

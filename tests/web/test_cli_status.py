@@ -20,7 +20,7 @@ def status(app: Flask, color: bool = False) -> str:
     return app.test_cli_runner().invoke(args=["cluster", "status"], color=color).output
 
 
-def test_alarms_come_first_with_their_consequences_below_them(app: Flask, formed: FakeAgent) -> None:
+def test_status_prints_root_alarms_first_with_their_consequences_below(app: Flask, formed: FakeAgent) -> None:
     answer = formed.verb_status()
     answer["alarms"] = [
         alarm("disk", "warning"),
@@ -56,7 +56,7 @@ def test_status_prints_the_components_as_a_table(app: Flask, formed: FakeAgent) 
     ("terminal", "no_color", "term", "coloured"),
     [(True, "", "xterm", True), (True, "1", "xterm", False), (True, "", "dumb", False), (False, "", "xterm", False)],
 )
-def test_only_a_terminal_gets_colour(
+def test_output_is_coloured_only_on_a_terminal(
     app: Flask,
     formed: FakeAgent,
     monkeypatch: pytest.MonkeyPatch,

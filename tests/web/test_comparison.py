@@ -12,7 +12,7 @@ from flask_hsmx_cluster.membership.text import plan_replace
 from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
 
 from .conftest import PREFIX
-from .fake_agent import CODE, FakeAgent, compared, comparing, data_status, peer_status
+from .fake_agent import CODE, FakeAgent, compared, data_status, make_peer_status, make_running_comparison
 
 PAGE = PREFIX + "/verify"
 
@@ -35,16 +35,16 @@ def test_comparison_starts_on_request(client: Any, formed: FakeAgent) -> None:
 
 
 def test_comparison_page_shows_the_progress(client: Any, formed: FakeAgent) -> None:
-    formed.verified = comparing()
+    formed.verified = make_running_comparison()
     for path in (PAGE, PAGE + "/progress"):
         page = get_page(client, path)
         assert "Table 3 of 4, public.voucher: 280,000 of 360,100 rows in total. About 2 s left." in page
         assert 'value="280000" max="360100"' in page
         assert "data-running" in page
-    assert "left" not in describe_comparison_progress(comparing(left_s=None)).text
+    assert "left" not in describe_comparison_progress(make_running_comparison(left_s=None)).text
 
 
-def test_equal_data_is_reported(client: Any, formed: FakeAgent) -> None:
+def test_comparison_reports_equal_data(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared()
     page = get_page(client)
     assert "Both gateways have the same data." in page
@@ -54,7 +54,7 @@ def test_equal_data_is_reported(client: Any, formed: FakeAgent) -> None:
     assert "data-running" not in page
 
 
-def test_differences_are_named(client: Any, formed: FakeAgent) -> None:
+def test_comparison_names_the_differences(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher", "hsmx_cluster.incarnation")
     page = get_page(client)
     assert "The data of the two gateways differs." in page
@@ -73,7 +73,7 @@ def test_rows_that_could_not_be_compared_are_neither_equal_nor_different(client:
     assert "/verify/repair" not in page
 
 
-def test_a_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent) -> None:
+def test_a_data_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher")
     assert "/verify/repair" in get_page(client)
     assert client.post(PAGE + "/repair").status_code == 303
@@ -84,7 +84,7 @@ def test_a_difference_is_repaired_with_one_button(client: Any, formed: FakeAgent
     assert "/verify/repair" not in page
 
 
-def test_a_difference_from_before_a_restart_can_be_repaired(client: Any, formed: FakeAgent) -> None:
+def test_a_data_difference_from_before_a_restart_can_be_repaired(client: Any, formed: FakeAgent) -> None:
     formed.verified |= {"differing_tables": ["voucher"]}
     page = get_page(client)
     assert "different rows in these tables: voucher." in page
@@ -111,18 +111,18 @@ def test_table_names_and_keys_are_escaped(client: Any, formed: FakeAgent) -> Non
 
 @pytest.fixture
 def peer_silent(formed: FakeAgent) -> FakeAgent:
-    """The other gateway is not heard."""
-    formed.peer = {**peer_status(), "role": "unknown"}
+    """The other gateway sends no heartbeats."""
+    formed.peer = {**make_peer_status(), "role": "unknown"}
     return formed
 
 
-def test_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeAgent) -> None:
+def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeAgent) -> None:
     assert "/replace" not in get_page(client, PREFIX + "/")
-    formed.peer = {**peer_status(), "role": "unknown"}
+    formed.peer = {**make_peer_status(), "role": "unknown"}
     assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
 
 
-def test_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
+def test_peer_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
     page = get_page(client, PREFIX + "/replace")
     for line in plan_replace(peer_silent.verb_status()):
         assert line in page
@@ -132,20 +132,20 @@ def test_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_sil
     assert ("replace", {}) not in peer_silent.calls
 
 
-def test_replacement_shows_the_pairing_code(client: Any, peer_silent: FakeAgent) -> None:
+def test_peer_replacement_shows_the_pairing_code(client: Any, peer_silent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 200
     assert CODE in answer.text
     assert answer.headers["Cache-Control"] == "no-store"
 
 
-def test_replacement_is_refused_while_the_peer_is_alive(client: Any, formed: FakeAgent) -> None:
+def test_peer_replacement_is_refused_while_the_peer_is_alive(client: Any, formed: FakeAgent) -> None:
     assert "cannot be replaced now" in get_page(client, PREFIX + "/replace")
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 409
     assert "is not dead" in answer.text
 
 
-def test_without_another_gateway_there_is_nothing_to_replace(client: Any, formed: FakeAgent) -> None:
+def test_peer_replacement_is_not_possible_without_a_peer(client: Any, formed: FakeAgent) -> None:
     formed.form(paired=False)
     assert "There is no other gateway to replace." in get_page(client, PREFIX + "/replace")

@@ -1,4 +1,4 @@
-"""What is shared: as the page and the command line show it, and as the agent is told it."""
+"""What is shared: as the page and the command line show it, and as the agent receives it."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def run(app: Flask, *arguments: str) -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "coverage", *arguments])
 
 
-def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, metadata: MetaData) -> None:
+def test_coverage_page_names_every_table_and_field_with_its_reason(make_app: Any, metadata: MetaData) -> None:
     text = make_app(**options(metadata)).test_client().get(PREFIX + "/coverage").text  # no agent runs
     for table in metadata.tables.values():
         assert f">public.{table.name}</h2>" in text
@@ -84,7 +84,9 @@ def test_the_page_names_every_table_and_field_with_its_reason(make_app: Any, met
     assert "secret" not in text
 
 
-def test_the_page_lists_the_agents_matched_and_kept_tables(make_app: Any, agent: FakeAgent, metadata: MetaData) -> None:
+def test_coverage_page_lists_the_matched_and_kept_tables_that_the_agent_reports(
+    make_app: Any, agent: FakeAgent, metadata: MetaData
+) -> None:
     Table("licenses", metadata, Column("id", Integer, primary_key=True))
     app = make_app(**options(metadata, scope={"kea.*": "shared"}))
 
@@ -121,7 +123,7 @@ def test_the_coverage_page_needs_the_view_permission(make_app: Any) -> None:
         assert make_app(permission=permission).test_client().get(PREFIX + "/coverage").status_code == code
 
 
-def test_the_command_prints_the_coverage(make_app: Any, metadata: MetaData) -> None:
+def test_coverage_command_prints_the_report(make_app: Any, metadata: MetaData) -> None:
     app = make_app(**options(metadata))
     text = run(app).stdout
     assert "⇄ public.voucher: shared (declared: a voucher is good on <both>)" in text
@@ -149,7 +151,7 @@ def test_without_postgresql_the_report_shows_what_would_be_shared(make_app: Any,
         assert agent_config().scope == ""
 
 
-def test_an_invalid_declaration_is_reported(make_app: Any, metadata: MetaData) -> None:
+def test_an_invalid_replication_declaration_is_reported(make_app: Any, metadata: MetaData) -> None:
     Table("heap", metadata, Column("a", Integer), info={"cluster": Shared(rows="a > 0")})
     app = make_app(**options(metadata))
     answer = app.test_client().get(PREFIX + "/coverage")
@@ -163,7 +165,7 @@ def test_an_invalid_declaration_is_reported(make_app: Any, metadata: MetaData) -
         agent_config()
 
 
-# ---- where the tables are found, and what the agent is told ----
+# ---- where the tables are found, and what the agent receives ----
 
 
 def agent_scope(app: Flask) -> dict[str, str]:
@@ -172,7 +174,7 @@ def agent_scope(app: Flask) -> dict[str, str]:
     return {table.name: table.kind for table in Scope.from_json(config.scope).tables} if config.scope else {}
 
 
-def test_the_scope_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
+def test_replication_scope_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
     db = SQLAlchemy()
     app = make_app(db=db, SQLALCHEMY_DATABASE_URI=URL)
     db.init_app(app)
@@ -180,11 +182,11 @@ def test_the_scope_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
     assert agent_scope(app) == {"public.guest": "shared"}
 
 
-def test_the_scope_is_read_from_plain_metadata(make_app: Any, metadata: MetaData) -> None:
+def test_replication_scope_is_read_from_plain_metadata(make_app: Any, metadata: MetaData) -> None:
     assert agent_scope(make_app(**options(metadata)))["public.licence"] == "local"
 
 
-def test_metadata_of_init_app_overrides_the_constructors(metadata: MetaData) -> None:
+def test_metadata_passed_to_init_app_overrides_the_constructor_argument(metadata: MetaData) -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_FIRMWARE_VERSION="1")
     cluster = HSMXCluster(permission=lambda action: True, metadata=MetaData())
@@ -197,7 +199,7 @@ def test_metadata_of_init_app_overrides_the_constructors(metadata: MetaData) -> 
         cluster.scope("radacct", "local")
 
 
-def test_a_host_without_metadata_shares_nothing(make_app: Any) -> None:
+def test_an_app_without_metadata_replicates_no_tables(make_app: Any) -> None:
     assert agent_scope(make_app(db=create_engine(URL))) == {}
 
 
@@ -206,7 +208,7 @@ def test_metadata_of_a_wrong_type_is_refused(make_app: Any) -> None:
         make_app(metadata="tables")
 
 
-def test_the_agent_validates_the_scope_it_receives() -> None:
+def test_the_agent_validates_the_replication_scope() -> None:
     good = json.loads(AgentConfig("/state", "/state/agent.sock", "1").to_json())
     for scope in ("{", '{"tables": [7]}', '{"tables": [{"schema": "public", "table": "", "kind": "shared"}]}', 7):
         with pytest.raises(ConfigError):

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.core.i18n.formats import format_size
 from flask_hsmx_cluster.replication.text import describe
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, data_status, following_status, peer_status
+from .fake_agent import FakeAgent, data_status, make_follower_status, make_peer_status
 
 COPIES = "Copying the other gateway's data"
 STATES: dict[str, tuple[str, Any, str, str]] = {
@@ -58,23 +58,28 @@ STATES: dict[str, tuple[str, Any, str, str]] = {
         "gateway-b receives no changes from this gateway.",
     ),
     "read-only": ("active", data_status(writable=False), "bad", "This gateway's database refuses writes."),
-    "follows": ("passive", following_status(), "ok", "This gateway replicates from gateway-b."),
-    "begins": ("passive", following_status(step="", under_way=True), "info", "Replication from gateway-b is starting."),
+    "follows": ("passive", make_follower_status(), "ok", "This gateway replicates from gateway-b."),
+    "begins": (
+        "passive",
+        make_follower_status(step="", under_way=True),
+        "info",
+        "Replication from gateway-b is starting.",
+    ),
     "rejoins": (
         "passive",
-        following_status(step="Replacing changed rows", under_way=True),
+        make_follower_status(step="Replacing changed rows", under_way=True),
         "info",
         "The resync with gateway-b is in progress. Replacing changed rows.",
     ),
     "copies": (
         "passive",
-        following_status(step=COPIES, done=1200, total=50000, copying=True, under_way=True),
+        make_follower_status(step=COPIES, done=1200, total=50000, copying=True, under_way=True),
         "info",
         "The initial copy is in progress. Copying the other gateway's data.",
     ),
     "failed": (
         "passive",
-        following_status(step=COPIES, error="The disk is full"),
+        make_follower_status(step=COPIES, error="The disk is full"),
         "bad",
         "This gateway does not replicate from gateway-b: The disk is full",
     ),
@@ -115,7 +120,7 @@ STATES: dict[str, tuple[str, Any, str, str]] = {
 
 
 def data_section(client: Any) -> str:
-    """Return the part of the page that shows the data, renewed as the script does it."""
+    """Return the status page's replication section, fetched as the page's script fetches it."""
     part: str = client.get(PREFIX + "/status.json?parts=1").json["parts"]["data"]
     return strip_tags(part)
 
@@ -129,11 +134,11 @@ def set_data_status(agent: FakeAgent, role: str, data: Any) -> None:
     agent.role = role
     agent.data = data
     if role == "passive":
-        agent.peer = {**peer_status(), "role": "active"}
+        agent.peer = {**make_peer_status(), "role": "active"}
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_each_state_has_a_sign_and_a_sentence(client: Any, formed: FakeAgent, state: str) -> None:
+def test_each_replication_state_has_an_icon_and_a_description(client: Any, formed: FakeAgent, state: str) -> None:
     role, data, kind, text = STATES[state]
     set_data_status(formed, role, data)
     part = data_section(client)
@@ -185,7 +190,7 @@ def test_the_progress_bar_shows_the_reported_rows(
     client: Any, formed: FakeAgent, done: int, total: int, element: str, text: str
 ) -> None:
     set_data_status(
-        formed, "passive", following_status(step=COPIES, done=done, total=total, copying=True, under_way=True)
+        formed, "passive", make_follower_status(step=COPIES, done=done, total=total, copying=True, under_way=True)
     )
     part = data_section(client)
     assert re.search(rf'<progress aria-label="Initial copy"{element}></progress> <span>{text}', part)
@@ -193,7 +198,7 @@ def test_the_progress_bar_shows_the_reported_rows(
 
 def test_a_replication_error_is_shown_with_its_remedy(client: Any, formed: FakeAgent) -> None:
     set_data_status(
-        formed, "passive", following_status(error="No column colour.", remedy="Migrate gateway-a.", step="")
+        formed, "passive", make_follower_status(error="No column colour.", remedy="Migrate gateway-a.", step="")
     )
     assert "No column colour." in data_section(client)
     assert "Migrate gateway-a." in data_section(client)
@@ -202,7 +207,7 @@ def test_a_replication_error_is_shown_with_its_remedy(client: Any, formed: FakeA
 
 def test_copy_progress_shows_tables_bytes_and_time_if_known(client: Any, formed: FakeAgent) -> None:
     known = {"tables_done": 3, "tables": 9, "done_bytes": 3 << 29, "total_bytes": 3 << 30, "left_s": 95.0}
-    going = following_status(step=COPIES, copying=True, done=1200, total=50000, under_way=True, **known)
+    going = make_follower_status(step=COPIES, copying=True, done=1200, total=50000, under_way=True, **known)
     set_data_status(formed, "passive", going)
     assert "1,200 of 50,000 rows · 3 of 9 tables · 1.5 GB of 3.0 GB · about 1 min 35 s left" in data_section(client)
 
@@ -219,7 +224,9 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
         ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],
 )
-def test_stale_data_is_reported(client: Any, formed: FakeAgent, role: str, stale: Any, text: str) -> None:
+def test_stale_data_is_reported_on_the_status_page(
+    client: Any, formed: FakeAgent, role: str, stale: Any, text: str
+) -> None:
     formed.role = role
     formed.data = data_status(synchronous=False, stale=stale)
     part = data_section(client)
@@ -231,7 +238,7 @@ def test_stale_data_is_reported(client: Any, formed: FakeAgent, role: str, stale
 def test_the_wal_kept_for_the_peer_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
     assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
-    set_data_status(formed, "passive", following_status())
+    set_data_status(formed, "passive", make_follower_status())
     assert "WAL kept" not in data_section(client)
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.status.alarm_causes import fold
+from flask_hsmx_cluster.status.alarm_causes import assign_root_causes
 from flask_hsmx_cluster.status.next_step import next_step
 
 from ..support.fault_table import RECORDINGS, Row, read_rows
@@ -20,11 +20,13 @@ STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.r
 
 
 @pytest.mark.parametrize("row", read_rows(), ids=str)
-def test_each_fault_shows_the_texts_of_the_fault_table(
+def test_status_texts_of_each_fault_match_the_fault_table(
     client: Any, formed: FakeAgent, monkeypatch: Any, row: Row
 ) -> None:
     status = formed.verb_status() | STATUSES[str(row)]
-    status["alarms"] = fold([alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status)
+    status["alarms"] = assign_root_causes(
+        [alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status
+    )
     status["next_step"] = next_step(status)
     assert not row.differences(status)
 

@@ -35,7 +35,9 @@ STATES: dict[str, tuple[Json, str, str]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: FakeAgent, state: str) -> None:
+def test_each_file_sync_state_has_an_icon_and_a_description(
+    client: Any, app: Flask, formed: FakeAgent, state: str
+) -> None:
     formed.files, kind, text = STATES[state]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"]
     assert text in unescape(part)
@@ -70,7 +72,9 @@ def test_the_notice_names_only_unreplicated_data(
         assert ("not replicated" in text) == bool(expected)
 
 
-def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_pending_file_deletions_are_allowed_by_a_button_and_by_a_command(
+    client: Any, app: Flask, formed: FakeAgent
+) -> None:
     formed.files = ASKS
     page = client.get(PREFIX + "/files").text
     assert "a&lt;b&gt;.html" in page

@@ -25,7 +25,7 @@ def run(app: Flask, *arguments: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, formed: FakeAgent) -> None:
+def test_firewall_page_shows_the_rules_of_the_current_settings(client: FlaskClient, formed: FakeAgent) -> None:
     text = client.get(PAGE).text
     for expected in (
         "22/tcp",
@@ -43,7 +43,7 @@ def test_the_page_shows_the_rules_of_the_settings_in_force(client: FlaskClient, 
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
 
 
-def test_mixed_firmware_versions_explain_both_file_ports(client: FlaskClient, formed: FakeAgent) -> None:
+def test_both_file_sync_ports_are_explained_if_firmware_versions_differ(client: FlaskClient, formed: FakeAgent) -> None:
     formed.peer_firmware = "5.2.02"
     text = client.get(PAGE).text
     assert "873/tcp" in text
@@ -61,7 +61,7 @@ def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, formed: F
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 
 
-def test_without_a_cluster_the_page_asks_for_the_peer_addresses(client: FlaskClient, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_firewall_page_asks_for_the_peer_addresses(client: FlaskClient, agent: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
     text = client.get(PAGE).text
     assert "Addresses of the other gateway" in text
@@ -72,7 +72,7 @@ def test_without_a_cluster_the_page_asks_for_the_peer_addresses(client: FlaskCli
     assert agent.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
 
 
-def test_overly_permissive_rules_are_reported(client: FlaskClient, formed: FakeAgent) -> None:
+def test_overly_permissive_firewall_rules_are_reported(client: FlaskClient, formed: FakeAgent) -> None:
     formed.findings = [Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False)]
     formed.firewall_closes = False
     text = client.get(PAGE).text
@@ -114,7 +114,7 @@ def test_the_command_prints_the_firewall_rules(app: Flask, formed: FakeAgent) ->
     assert "Name one." in text
 
 
-def test_without_a_cluster_the_command_needs_the_peer_addresses(app: Flask, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_firewall_command_needs_the_peer_addresses(app: Flask, agent: FakeAgent) -> None:
     assert run(app, "rules")[0] == 1
     code, text = run(app, "rules", "--peer", "10.99.0.2")
     assert code == 0
@@ -132,7 +132,7 @@ def with_host_rules(make_app: Callable[..., Flask], *rules: Any) -> Flask:
     return app
 
 
-def test_the_hosts_own_rules_are_checked(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
+def test_the_host_apps_own_firewall_rules_are_checked(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
     narrow = {"protocol": "tcp", "port": 5432, "source": "192.168.254.2"}
     portal = {"protocol": "tcp", "port": 80, "for_others": True}
     app = with_host_rules(make_app, narrow, portal)

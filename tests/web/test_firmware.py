@@ -57,8 +57,8 @@ def log_in(app: Flask, user: str) -> FlaskClient:
 
 def backup(client: FlaskClient) -> dict[str, list[dict[str, object]]]:
     with client.get("/system/backup/1") as answer:
-        found: dict[str, list[dict[str, object]]] = json.loads(answer.data)
-        return found
+        report: dict[str, list[dict[str, object]]] = json.loads(answer.data)
+        return report
 
 
 @pytest.fixture
@@ -72,7 +72,7 @@ def viewer(firmware: Flask) -> FlaskClient:
 
 
 @pytest.mark.parametrize("path", OWN_PAGES)
-def test_every_page_is_there_and_marks_itself_in_the_navigation(admin: FlaskClient, path: str) -> None:
+def test_every_page_loads_and_is_highlighted_in_the_navigation(admin: FlaskClient, path: str) -> None:
     answer = admin.get(path)
     assert answer.status_code == 200
     assert f'href="{path}" aria-current="page"' in answer.text
@@ -86,20 +86,20 @@ def test_no_page_needs_inline_script_or_another_host(admin: FlaskClient, path: s
     assert not re.search(r"(?:src|href)=\"(?:https?:)?//", text)
 
 
-def test_the_extensions_page_wears_the_firmwares_layout(admin: FlaskClient) -> None:
+def test_cluster_page_uses_the_firmwares_layout(admin: FlaskClient) -> None:
     text = admin.get("/network/cluster/").text  # No agent runs, and the page says so.
     assert 'href="/network/cluster/" aria-current="page"' in text
     assert "Foyer" in text
 
 
 @pytest.mark.parametrize("path", PAGES)
-def test_a_stranger_is_sent_to_the_login_page(firmware: Flask, path: str) -> None:
+def test_an_anonymous_user_is_sent_to_the_login_page(firmware: Flask, path: str) -> None:
     answer = firmware.test_client().get(path)
     assert answer.status_code == REDIRECT
     assert answer.location.startswith("/login?next=")
 
 
-def test_login_leads_back_but_never_elsewhere(firmware: Flask) -> None:
+def test_login_redirects_back_only_to_local_pages(firmware: Flask) -> None:
     demo = {"user": "admin", "password": "admin"}
     assert firmware.test_client().post("/login?next=/vouchers", data=demo).location == "/vouchers"
     for elsewhere in ("//evil.example", "https://evil.example/", "/\\evil.example", "javascript:1"):
@@ -107,7 +107,7 @@ def test_login_leads_back_but_never_elsewhere(firmware: Flask) -> None:
         assert client.post("/login", query_string={"next": elsewhere}, data=demo).location == "/"
 
 
-def test_a_wrong_password_is_refused_and_says_so(firmware: Flask) -> None:
+def test_a_wrong_password_is_refused_with_a_message(firmware: Flask) -> None:
     answer = firmware.test_client().post("/login", data={"user": "admin", "password": "viewer"})
     assert answer.status_code == 200
     assert "User or password is wrong." in answer.text
@@ -126,11 +126,11 @@ def test_a_wrong_password_is_refused_and_says_so(firmware: Flask) -> None:
         "/network/cluster/failover",
     ],
 )
-def test_view_only_changes_nothing(viewer: FlaskClient, path: str) -> None:
+def test_view_only_user_cannot_change_anything(viewer: FlaskClient, path: str) -> None:
     assert viewer.post(path, data={"count": 3, "hours": 24, "devices": 1}).status_code == 403
 
 
-def test_view_only_sees_disabled_forms_and_no_backups(viewer: FlaskClient, admin: FlaskClient) -> None:
+def test_view_only_user_sees_disabled_forms_and_no_backups(viewer: FlaskClient, admin: FlaskClient) -> None:
     assert "Your user may look, but not change anything." in viewer.get("/vouchers").text
     admin.post("/system/backup/now")
     assert viewer.get("/system/backup/1").status_code == 403
@@ -156,7 +156,7 @@ def test_vouchers_are_created(admin: FlaskClient) -> None:
 @pytest.mark.parametrize(
     "change", [{"count": "0"}, {"count": "51"}, {"count": "x"}, {"hours": "5"}, {"note": "x" * 61}]
 )
-def test_impossible_vouchers_are_refused_and_nothing_typed_is_lost(admin: FlaskClient, change: dict[str, str]) -> None:
+def test_invalid_vouchers_are_refused_and_the_input_is_kept(admin: FlaskClient, change: dict[str, str]) -> None:
     answer = admin.post("/vouchers", data={"count": "4", "hours": "24", "devices": "2", "note": "typed", **change})
     assert answer.status_code == 200
     assert "vouchers created" not in answer.text
@@ -174,18 +174,18 @@ def test_impossible_vouchers_are_refused_and_nothing_typed_is_lost(admin: FlaskC
         {"protocol": "gre", "port": "1"},
     ],
 )
-def test_impossible_firewall_rules_are_refused(admin: FlaskClient, rule: dict[str, str]) -> None:
+def test_invalid_firewall_rules_are_refused(admin: FlaskClient, rule: dict[str, str]) -> None:
     assert 'class="problem"' in admin.post("/system/firewall", data={"action": "allow", **rule}).text
 
 
-def test_a_cluster_port_open_to_many_is_pointed_out(admin: FlaskClient) -> None:
+def test_a_cluster_port_open_to_many_sources_gets_a_warning(admin: FlaskClient) -> None:
     assert "name one address" not in admin.get("/system/firewall").text
     rule = {"action": "allow", "protocol": "udp", "port": "5555", "source": "10.99.0.0/24"}
     assert "name one address" in admin.post("/system/firewall", data=rule, follow_redirects=True).text
 
 
-def test_two_gateways_are_seeded_alike_but_for_what_is_their_own(tmp_path: Path) -> None:
-    found = []
+def test_two_gateways_get_the_same_seed_data_except_for_local_values(tmp_path: Path) -> None:
+    coverages = []
     for name in ("Gateway A", "Gateway B"):
         folder = tmp_path / name
         app = create_app(
@@ -200,23 +200,28 @@ def test_two_gateways_are_seeded_alike_but_for_what_is_their_own(tmp_path: Path)
         )
         client = log_in(app, "admin")
         client.post("/system/backup/now")
-        found.append(backup(client))
+        coverages.append(backup(client))
         with app.app_context():
             db.engine.dispose()
-    one, other = found
-    assert {name for name in one if one[name] != other[name]} == {"licence", "certificate", "interface", "port_address"}
-    assert {row["kind"] for row, theirs in zip(one["interface"], other["interface"], strict=True) if row != theirs} == {
-        "wan"
+    first, other = coverages
+    assert {name for name in first if first[name] != other[name]} == {
+        "licence",
+        "certificate",
+        "interface",
+        "port_address",
     }
+    assert {
+        row["kind"] for row, theirs in zip(first["interface"], other["interface"], strict=True) if row != theirs
+    } == {"wan"}
 
 
 # What is shared
 
 
-def test_what_the_firmware_shares(firmware: Flask) -> None:
+def test_firmware_declares_the_expected_replication_scope(firmware: Flask) -> None:
     with firmware.app_context():
-        found = host_database().coverage()
-    kinds = {table.name.removeprefix("public."): table.kind for table in found.tables}
+        coverage = host_database().coverage()
+    kinds = {table.name.removeprefix("public."): table.kind for table in coverage.tables}
     assert len(kinds) == len(db.metadata.tables) >= 14
     assert {name for name, kind in kinds.items() if kind == "local"} == {
         "language",
@@ -228,12 +233,12 @@ def test_what_the_firmware_shares(firmware: Flask) -> None:
         "backup_settings",
     }
     assert [name for name, kind in kinds.items() if kind == "bulk"] == ["accounting"]
-    assert {table.name: table.rows for table in found.tables if table.rows} == {"public.interface": "kind <> 'wan'"}
-    assert all(table.declared for table in found.tables)
-    assert not found.warnings
+    assert {table.name: table.rows for table in coverage.tables if table.rows} == {"public.interface": "kind <> 'wan'"}
+    assert all(table.declared for table in coverage.tables)
+    assert not coverage.warnings
 
 
-def test_the_page_of_what_is_shared_wears_the_firmwares_layout(viewer: FlaskClient) -> None:
+def test_coverage_page_uses_the_firmwares_layout(viewer: FlaskClient) -> None:
     text = viewer.get("/network/cluster/coverage").text
     assert "Foyer" in text
     assert "public.voucher" in text
@@ -244,17 +249,17 @@ def test_the_page_of_what_is_shared_wears_the_firmwares_layout(viewer: FlaskClie
 # Network settings
 
 
-def test_network_settings_show_own_and_shared_addresses_apart(admin: FlaskClient) -> None:
+def test_network_settings_show_local_and_shared_addresses_separately(admin: FlaskClient) -> None:
     text = admin.get("/network/settings").text
     assert ">10.0.0.1/24</textarea>" in text
     assert "10.0.0.100/32" in text
     assert "shared, held now" in text
 
 
-def test_what_the_cluster_settings_state_is_changed_there_only(admin: FlaskClient, tmp_path: Path) -> None:
+def test_addresses_managed_by_the_cluster_are_read_only_in_network_settings(admin: FlaskClient, tmp_path: Path) -> None:
     (tmp_path / "cluster").mkdir()
-    stated = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}
-    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, stated)
+    managed = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}
+    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, managed)
     text = admin.get("/network/settings").text
     assert 'Set on <a href="/network/cluster/#hsmx-interfaces">' in text
     assert ">10.0.0.3/24</textarea>" in text
@@ -263,12 +268,12 @@ def test_what_the_cluster_settings_state_is_changed_there_only(admin: FlaskClien
         "lan0": ["10.0.0.3/24"],
         "sync0": ["10.99.0.2/24"],
     }
-    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, {**stated, "in_cluster": False})
+    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, {**managed, "in_cluster": False})
     admin.post("/network/settings", data={"addresses-lan0": "10.66.0.5/24", "addresses-sync0": "10.99.0.2/24"})
     assert json.loads((tmp_path / "network.json").read_text())["ports"]["lan0"] == ["10.66.0.5/24"]
 
 
-def test_saving_writes_the_file_for_the_daemon(
+def test_saving_network_settings_writes_the_daemons_file(
     admin: FlaskClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sample_app.firmware.pages.network.TIMEOUT_S", 0)
@@ -302,7 +307,7 @@ def test_saving_writes_the_file_for_the_daemon(
         (" ".join(f"10.0.0.{number}/24" for number in range(1, 11)), "At most 8"),
     ],
 )
-def test_impossible_addresses_are_refused_and_nothing_typed_is_lost(
+def test_invalid_addresses_are_refused_and_the_input_is_kept(
     admin: FlaskClient, tmp_path: Path, typed: str, problem: str
 ) -> None:
     answer = admin.post("/network/settings", data={"addresses-lan0": typed, "addresses-sync0": "10.99.0.1/24"})
@@ -312,13 +317,13 @@ def test_impossible_addresses_are_refused_and_nothing_typed_is_lost(
     assert not (tmp_path / "network.json").exists()
 
 
-def test_a_damaged_settings_file_is_named_not_fatal(admin: FlaskClient, tmp_path: Path) -> None:
+def test_a_damaged_settings_file_is_reported_without_a_crash(admin: FlaskClient, tmp_path: Path) -> None:
     (tmp_path / "network.json").write_text('{"revision": ')
     assert "network.json is damaged" in admin.get("/network/settings").text
 
 
 def test_a_write_on_the_passive_gateway_is_explained(admin: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The firmware does nothing for it: the page comes with the extension, in the firmware's layout."""
+    """The firmware needs no code for this: the extension renders the page in the firmware's layout."""
 
     class Refused(Exception):
         sqlstate = "25006"
@@ -336,7 +341,9 @@ def test_a_write_on_the_passive_gateway_is_explained(admin: FlaskClient, monkeyp
     assert admin.get("/vouchers").status_code == 200
 
 
-def test_an_address_of_the_plan_is_changed_and_a_wrong_one_is_not(admin: FlaskClient, viewer: FlaskClient) -> None:
+def test_interface_address_can_be_changed_and_an_invalid_one_is_refused(
+    admin: FlaskClient, viewer: FlaskClient
+) -> None:
     page = "/network/interfaces/wan/1"
     answer = admin.post(page, data={"address": "198.51.100.7", "note": "x"})
     assert answer.status_code == 200

@@ -38,7 +38,7 @@ def client(tmp_path: Path) -> Iterator[FlaskClient]:
         db.engine.dispose()
 
 
-def test_a_certificate_is_made_and_waits_for_the_reboot(client: FlaskClient, tmp_path: Path) -> None:
+def test_a_new_certificate_takes_effect_only_after_a_reboot(client: FlaskClient, tmp_path: Path) -> None:
     assert "HTTPS does not run" in client.get(PAGE).text
     answer = client.post(f"{PAGE}/make", data={"name": "wifi.example", "days": 30}, follow_redirects=True)
     made = https.shown(tmp_path, https.INSTALLED)
@@ -52,20 +52,20 @@ def test_a_certificate_is_made_and_waits_for_the_reboot(client: FlaskClient, tmp
     assert "Reboot this gateway." not in client.get(PAGE).text
 
 
-def test_only_a_certificate_with_its_own_key_is_installed(client: FlaskClient, tmp_path: Path) -> None:
-    one = https.make(["one.example"], 30).decode()
+def test_a_certificate_is_installed_only_with_its_matching_key(client: FlaskClient, tmp_path: Path) -> None:
+    first_pem = https.make(["one.example"], 30).decode()
     other = https.make(["other.example"], 30).decode()
     end = "-----END CERTIFICATE-----\n"
-    assert client.post(f"{PAGE}/upload", data={"pem": one}).status_code == REDIRECT
+    assert client.post(f"{PAGE}/upload", data={"pem": first_pem}).status_code == REDIRECT
     before = (tmp_path / https.INSTALLED).read_bytes()
-    for pem, words in (
+    for pem, expected in (
         ("nonsense", "There is no certificate in it"),
-        (one.partition(end)[0] + end, "The key is missing"),
-        (one.partition(end)[0] + end + other.partition(end)[2], "belongs to another certificate"),
+        (first_pem.partition(end)[0] + end, "The key is missing"),
+        (first_pem.partition(end)[0] + end + other.partition(end)[2], "belongs to another certificate"),
     ):
         answer = client.post(f"{PAGE}/upload", data={"pem": pem})
         assert answer.status_code == 422
-        assert words in answer.text
+        assert expected in answer.text
     assert (tmp_path / https.INSTALLED).read_bytes() == before
     assert not [path for path in tmp_path.glob("https.*") if path.name != https.INSTALLED], "nothing is left behind"
 
@@ -79,5 +79,5 @@ def test_a_certificate_without_alternative_names_is_installed(client: FlaskClien
 
 
 @pytest.mark.parametrize("data", [{"name": "a b", "days": 30}, {"name": "", "days": 30}, {"name": "a.b", "days": 0}])
-def test_what_makes_no_certificate_is_refused(client: FlaskClient, data: dict[str, Any]) -> None:
+def test_invalid_certificate_input_is_refused(client: FlaskClient, data: dict[str, Any]) -> None:
     assert client.post(f"{PAGE}/make", data=data).status_code == 422

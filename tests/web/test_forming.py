@@ -34,7 +34,7 @@ def test_an_unclustered_gateway_offers_create_and_join(client: Any, agent: FakeA
         ("http://localhost", "127.0.0.1", ""),
     ],
 )
-def test_the_port_that_received_the_request_is_proposed(
+def test_create_form_proposes_the_interface_that_received_the_request(
     client: Any, agent: FakeAgent, base: str, browser: str, why: str
 ) -> None:
     host = base.removeprefix("http://")

@@ -19,7 +19,6 @@ from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
-from flask_hsmx_cluster.rehearsal import text as rehearsal_text
 
 from ..unit.gateways import World, in_memory, without_real_links
 from ..unit.history.pair import Pair
@@ -75,7 +74,7 @@ def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, forme
     assert "no verb" not in response.text
 
 
-def test_an_unchanged_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
+def test_an_unchanged_history_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
     pair.run(1)
     known = {"If-None-Match": client.get(f"{PREFIX}/history/strip").headers["ETag"]}
     pair.run(2)
@@ -121,7 +120,7 @@ def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pai
     assert [entry["status"]["node"]["name"] for entry in response.json["gateways"]] == ["gateway-2", "gateway-1"]
 
 
-def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_support_file_is_created_without_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "journal", lambda: ["It failed: Db33pass, Mm55-metrics-0123456789, not a secret"])
     app = make_app(HSMX_CLUSTER_METRICS_TOKEN="Mm55-metrics-0123456789", OTHER_URL="postgresql://app:Db33pass@db/hotel")
     client = app.test_client()
@@ -149,14 +148,16 @@ def test_there_is_a_support_file_without_the_agent(make_app: Any, monkeypatch: p
         ]
 
 
-def test_the_support_file_asks_the_host_for_its_version(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_support_file_gets_the_firmware_version_from_the_host_app(
+    make_app: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(machine, "journal", list)
     for version, expected in ((lambda: "6.0", "6.0"), (lambda: 1 / 0, "cannot be had")):
         support_file = make_app(firmware_version=version).test_client().get(f"{PREFIX}/api/support").json
         assert expected in support_file["gateways"][0]["versions"]["firmware"]
 
 
-def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
+def test_the_support_file_reports_a_damaged_store_and_an_unreadable_journal(
     run: Callable[..., Any], formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(machine, "journal", list)
@@ -167,7 +168,7 @@ def test_the_support_file_names_a_damaged_store_and_an_unread_journal(
     assert json.loads((tmp_path / "file").read_text())["agent_error"]["message"] == "The node store is damaged."
 
 
-def test_an_agent_that_stops_answering_is_not_asked_again(
+def test_the_support_file_stops_querying_an_unresponsive_agent(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(machine, "journal", lambda: ["Killed"])
@@ -195,9 +196,7 @@ def test_commands_and_rest_api_return_the_history(
     assert "cannot be written" in run("support", "--output", str(tmp_path / "no" / "file"), code=1).stderr
 
 
-def test_page_and_command_list_a_time_without_an_active_gateway(
-    run: Callable[..., Any], client: Any, pair: Pair
-) -> None:
+def test_history_lists_a_period_without_an_active_gateway(run: Callable[..., Any], client: Any, pair: Pair) -> None:
     pair.now += 540
     pair.run(2)
     printed = run("history", "--span", "month").stdout
@@ -224,7 +223,7 @@ def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> Non
 
 
 def test_short_durations_are_formatted_with_a_fitting_unit() -> None:
-    assert text.format_milliseconds is rehearsal_text.format_milliseconds is format_milliseconds
+    assert text.format_milliseconds is format_milliseconds
     assert [format_milliseconds(ms) for ms in (None, 0.34, 3, 45.4, 999.7, 2140, 65_000)] == [
         "–",
         "0.3 ms",

@@ -23,13 +23,13 @@ from .test_cli import CREATE
 from .test_hosts import answers_the_peer
 from .test_refused_write import make_passive, refused, write_through_an_engine
 
-# What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
+# Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 
 @pytest.fixture(params=["before ours", "after ours"])
-def embed(request: pytest.FixtureRequest, make_app: Any) -> Callable[..., tuple[Flask, Any]]:
-    """Return a maker of a host and its other extension."""
+def make_host_app(request: pytest.FixtureRequest, make_app: Any) -> Callable[..., tuple[Flask, Any]]:
+    """Return a factory for a host app that also uses another Flask extension."""
 
     def make(other: Callable[[Flask], Any], **config: Any) -> tuple[Flask, Any]:
         app = make_app(TESTING=False, **config)
@@ -70,7 +70,7 @@ def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: Fa
     with (folder / "messages.mo").open("wb") as file:
         write_mo(file, catalog)
     app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path), HSMX_CLUSTER_BASE_TEMPLATE="babel.html")
-    app.jinja_options = {}  # Babel has templates compiled differently
+    app.jinja_options = {}  # Flask-Babel changes how templates are compiled
     with_babel(app)
     app.jinja_loader = DictLoader(
         {
@@ -82,7 +82,7 @@ def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: Fa
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
 
 
-def test_the_hosts_layout_keeps_its_own_names(make_app: Any, formed: FakeAgent) -> None:
+def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="own.html")
     app.context_processor(lambda: {"moment": {"include_moment": lambda: "moment.js"}, "language": "sv", "number": 7})
     app.jinja_loader = DictLoader(
@@ -160,7 +160,7 @@ def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) ->
 @pytest.mark.parametrize("propagate", [False, True])
 @pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
 def test_a_refused_write_in_a_rest_resource_is_explained(
-    embed: Any, agent: FakeAgent, package: str, propagate: bool
+    make_host_app: Any, agent: FakeAgent, package: str, propagate: bool
 ) -> None:
     rest = import_module(package)
 
@@ -172,14 +172,14 @@ def test_a_refused_write_in_a_rest_resource_is_explained(
             raise refused("deadlock detected", "40P01")
 
     make_passive(agent)
-    app, api = embed(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
+    app, api = make_host_app(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
     api.add_resource(Voucher, "/voucher")
     answer = app.test_client().delete("/voucher")
     assert (answer.status_code, answer.json["error"]["code"]) == (409, "not_active")
     assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
 
 
-def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(embed: Any, agent: FakeAgent) -> None:
+def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(make_host_app: Any, agent: FakeAgent) -> None:
     from flask_restx import Api, Resource
 
     class Voucher(Resource):
@@ -187,16 +187,16 @@ def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(embed: A
             write_through_an_engine()
 
     make_passive(agent)
-    app, api = embed(Api)
+    app, api = make_host_app(Api)
     api.errorhandler(Exception)(lambda error: ({"message": "sorry"}, 500))
     api.add_resource(Voucher, "/voucher")
     assert app.test_client().delete("/voucher").json["error"]["code"] == "not_active"
 
 
-def test_pages_work_with_flask_talisman(embed: Any, formed: FakeAgent) -> None:
+def test_pages_work_with_flask_talisman(make_host_app: Any, formed: FakeAgent) -> None:
     from flask_talisman import Talisman
 
-    app, _ = embed(
+    app, _ = make_host_app(
         lambda app: Talisman(
             app,
             content_security_policy={"default-src": "'self'", "script-src": "'strict-dynamic'"},
@@ -212,11 +212,11 @@ def test_pages_work_with_flask_talisman(embed: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("limits", ["default_limits", "application_limits"])
-def test_flask_limiter_exempts_the_peer_endpoints(embed: Any, formed: FakeAgent, limits: str) -> None:
+def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, formed: FakeAgent, limits: str) -> None:
     from flask_limiter import Limiter
     from flask_limiter.util import get_remote_address
 
-    app, limiter = embed(
+    app, limiter = make_host_app(
         lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]})
     )
     client = app.test_client()

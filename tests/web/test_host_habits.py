@@ -55,7 +55,7 @@ def test_requests_work_if_the_host_reads_the_body_first(app: Flask, agent: FakeA
         assert answers_the_peer(app)
 
 
-def test_peer_messages_pass_a_host_with_a_server_name_and_a_size_limit(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_messages_are_accepted_despite_server_name_and_size_limit(make_app: Any, agent: FakeAgent) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
     assert answers_the_peer(app)
@@ -144,14 +144,14 @@ own_group.command("nodes")(lambda: click.echo("three nodes"))
 own_group.command("status")(lambda: click.echo("own status"))
 
 
-def test_another_app_keeps_its_cluster_command() -> None:
+def test_an_app_without_the_extension_keeps_its_own_cluster_command() -> None:
     app = Flask("shop")
     app.cli.add_command(own_group)
     assert flask_cluster(app, "status").output == "shop at home\nown status\n"
 
 
 @pytest.mark.parametrize("first", [True, False])
-def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, first: bool) -> None:
+def test_host_app_commands_coexist_with_the_cluster_commands(app: Flask, formed: FakeAgent, first: bool) -> None:
     host = Flask("shop") if first else app
     host.cli.add_command(own_group)
     if first:
@@ -165,15 +165,15 @@ def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, firs
     assert "of the same name: status." in output
 
 
-def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAgent) -> None:
-    """A host may look into it, or run it without the ``flask`` program."""
+def test_app_cli_has_a_cluster_group_with_all_commands(app: Flask, formed: FakeAgent) -> None:
+    """A host app may inspect the group, or run it without the ``flask`` program."""
     group = app.cli.commands["cluster"]
     assert isinstance(group, click.Group)
     assert {"status", "failover", "network"} <= set(group.commands)
     assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
 
 
-def test_a_host_with_its_own_group_adds_to_ours_and_completes_both(app: Flask) -> None:
+def test_host_cluster_group_is_merged_and_shell_completion_offers_both(app: Flask) -> None:
     host = Flask("shop")
     host.config.update(app.config)
     host.cli.add_command(own_group)
@@ -187,7 +187,7 @@ def test_a_host_with_its_own_group_adds_to_ours_and_completes_both(app: Flask) -
     assert offered.count("status") == 1
 
 
-def test_the_command_line_is_an_attribute_of_the_package() -> None:
+def test_cli_module_is_an_attribute_of_the_package() -> None:
     code = "import flask_hsmx_cluster; print(flask_hsmx_cluster.cli.cluster.name)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "cluster\n"
 
@@ -199,7 +199,7 @@ def test_help_needs_no_app(create_app: Any) -> None:
     assert "--virtual-ip" in done.output
 
 
-def test_other_flask_commands_import_few_of_our_modules() -> None:
+def test_other_flask_commands_import_few_cluster_modules() -> None:
     script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout
     assert set(re.findall(r"flask_hsmx_cluster\.(\S+)", loaded)) == {"entry_point", "version"}

@@ -28,8 +28,8 @@ from .fake_agent import FakeAgent
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 
 
-def answers_the_peer(app: Flask) -> bool:
-    """Tell whether the other gateway is answered, which asks for an address."""
+def is_peer_request_answered(app: Flask) -> bool:
+    """Return whether the app answers a peer request whose Host header is an IP address."""
     answer = app.test_client().post(
         f"{PREFIX}/peer", data=b"x" * 2000, content_type="application/octet-stream", base_url="http://192.168.254.1"
     )
@@ -53,36 +53,36 @@ def test_the_peer_endpoints_work_with_each_flask_configuration(
     app = make_app(**config)
     with app.app_context():
         assert agent_config().peer_path == f"{PREFIX}/peer"
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
 
 
 @pytest.mark.parametrize("config", [{}, {"SERVER_NAME": "firmware.example"}, {"TRUSTED_HOSTS": ["firmware.example"]}])
 @pytest.mark.parametrize("status", [301, 400, 421])
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
-def test_a_host_that_checks_its_name_answers_only_the_peer_by_address(
+def test_app_with_a_hostname_check_accepts_an_ip_address_only_for_peer_endpoints(
     make_app: Any, agent: FakeAgent, config: dict[str, Any], status: int
 ) -> None:
     app = make_app(**config)
     app.before_request(lambda: None if request.host == "firmware.example" else ("wrong name", status))
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert [verb for verb, _arguments in agent.calls] == ["peer"]
     assert app.test_client().get(f"{PREFIX}/api/status", base_url="http://192.168.254.1").status_code in (status, 400)
 
 
 @pytest.mark.parametrize("status", [401, 403, 429])
-def test_a_host_may_deny_access_to_the_relay(make_app: Any, agent: FakeAgent, status: int) -> None:
+def test_the_host_app_may_deny_access_to_the_peer_endpoints(make_app: Any, agent: FakeAgent, status: int) -> None:
     app = make_app()
     app.before_request(lambda: ("not from there", status))
-    assert not answers_the_peer(app)
+    assert not is_peer_request_answered(app)
     assert agent.calls == []
 
 
 @pytest.mark.filterwarnings("ignore:Current server name")
-def test_a_host_with_subdomains_and_a_log_answers_the_peer(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_endpoints_work_with_subdomains_and_request_logging(make_app: Any, agent: FakeAgent) -> None:
     app = make_app(SERVER_NAME="firmware.example", TRUSTED_HOSTS=["firmware.example"])
     app.subdomain_matching = True
     app.after_request(lambda response: app.logger.info(request.url) or response)
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
 
 
 @pytest.mark.parametrize("root", ["/firmware", "firmware/"])
@@ -92,7 +92,7 @@ def test_the_peer_path_includes_the_application_root(make_app: Any, root: str) -
 
 
 @pytest.mark.skipif("TRUSTED_HOSTS" not in Flask.default_config, reason="new in Flask 3.1")
-def test_untrusted_hosts_reach_nothing_else(make_app: Any, agent: FakeAgent) -> None:
+def test_untrusted_host_header_reaches_only_the_peer_endpoints(make_app: Any, agent: FakeAgent) -> None:
     client = make_app(TRUSTED_HOSTS=["firmware.example"]).test_client()
     for path in ("/", "/peer/", "/api/status", "/else/peer"):
         assert client.post(PREFIX + path, base_url="http://192.168.254.1").status_code == 400
@@ -106,7 +106,7 @@ def test_the_peer_path_is_built_without_the_hosts_url_defaults(make_app: Any) ->
         assert agent_config().peer_path == f"{PREFIX}/peer"
 
 
-def with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Flask, SQLAlchemy]:
+def make_app_with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Flask, SQLAlchemy]:
     db = SQLAlchemy()
     for name in binds:
         db.Table("voucher", db.Column("id", db.Integer, primary_key=True), bind_key=name)
@@ -115,8 +115,8 @@ def with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Fl
     return app, db
 
 
-def test_a_single_bind_is_used_as_the_shared_database(make_app: Any) -> None:
-    app, db = with_binds(make_app, {"main": URL})
+def test_a_single_sqlalchemy_bind_is_used_as_the_shared_database(make_app: Any) -> None:
+    app, db = make_app_with_binds(make_app, {"main": URL})
     with app.app_context():
         assert agent_config().database_url == URL
         assert host_database().tables() is db.metadatas["main"]
@@ -132,7 +132,7 @@ def test_a_single_bind_is_used_as_the_shared_database(make_app: Any) -> None:
     ],
 )
 def test_a_table_of_a_second_database_is_reported(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
-    app, db = with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
+    app, db = make_app_with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
     db.metadatas["radius"].tables["voucher"].info.update(info)
     with app.app_context():
         scope = Scope.from_json(agent_config().scope)
@@ -141,8 +141,8 @@ def test_a_table_of_a_second_database_is_reported(make_app: Any, info: dict[str,
     assert [finding.blocking for finding in scope.findings] == blocking
 
 
-def test_a_bind_of_the_same_database_is_shared(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
+def test_a_second_bind_of_the_same_database_is_replicated(make_app: Any) -> None:
+    app, _ = make_app_with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
     with app.app_context():
         assert host_database().declared().scope.shared_names() == [("public", "voucher")]
 
@@ -162,22 +162,22 @@ with app.app_context():
 
 
 def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
-    pytest.importorskip("flask_sqlalchemy_lite")  # it needs more than the lowest SQLAlchemy
+    pytest.importorskip("flask_sqlalchemy_lite")  # it needs a newer SQLAlchemy than the oldest supported one
     output = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
     assert Scope.from_json(output).shared_names() == [("public", "guest")]
 
 
-def test_several_binds_without_a_default_are_refused(make_app: Any) -> None:
+def test_several_sqlalchemy_binds_without_a_default_are_refused(make_app: Any) -> None:
     binds = {"main": URL, "log": "sqlite://"}
-    app, _ = with_binds(make_app, binds)
+    app, _ = make_app_with_binds(make_app, binds)
     with app.app_context(), pytest.raises(ConfigError, match="main, log") as caught:
         agent_config()
     assert "HSMX_CLUSTER_DATABASE_URL" in caught.value.remedy
     assert "metadata=" in caught.value.remedy
 
 
-def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"})
+def test_agent_command_prints_cause_and_remedy_of_a_configuration_error(make_app: Any) -> None:
+    app, _ = make_app_with_binds(make_app, {"main": URL, "log": "sqlite://"})
     done = app.test_cli_runner().invoke(args=["cluster", "agent"])
     assert done.exit_code == 1
     assert "Traceback" not in done.output
@@ -243,7 +243,7 @@ def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, m
 
 
 def test_the_database_url_selects_one_of_several_binds(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"}, HSMX_CLUSTER_DATABASE_URL=URL)
+    app, _ = make_app_with_binds(make_app, {"main": URL, "log": "sqlite://"}, HSMX_CLUSTER_DATABASE_URL=URL)
     with app.app_context():
         assert isinstance(agent_config(), AgentConfig)
 

@@ -32,7 +32,7 @@ def formed(formed: FakeAgent) -> FakeAgent:
 
 
 def form_input(**changes: str) -> dict[str, str]:
-    """Return what the page sends with lan0 as it is, and wan0 as given."""
+    """Return the form data with lan0 unchanged, and wan0 as given."""
     rows = {
         "interfaces-0-port": "lan0",
         "interfaces-0-mine": "10.0.0.1/24",
@@ -48,13 +48,13 @@ def save(client: Any, **changes: str) -> Any:
     return client.post(PREFIX + "/", data=form_input(**changes))
 
 
-def entries(agent: FakeAgent) -> Any:
+def get_interface_entries(agent: FakeAgent) -> Any:
     assert agent.settings is not None
     return agent.settings.get("interfaces", [])
 
 
-def notes(page: str) -> list[str]:
-    """Return what became of fetching, or of reading back."""
+def find_fetch_messages(page: str) -> list[str]:
+    """Return the page's messages about fetching addresses or reading them back."""
     section = page[page.index('id="hsmx-interfaces"') :]
     section = section[: section.index("</section>")]
     paragraphs = re.findall(r'<p class="hsmx-note[^>]*>.*?</p>|<li class="hsmx-[a-z]+">.*?</li>', section, re.S)
@@ -64,7 +64,7 @@ def notes(page: str) -> list[str]:
 # ---- looking ----
 
 
-def test_section_has_two_columns_for_each_port_except_links(client: Any, formed: FakeAgent) -> None:
+def test_interface_section_has_two_columns_for_each_port_except_links(client: Any, formed: FakeAgent) -> None:
     formed.ports.append({**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
     page = client.get(PREFIX + "/").text
     assert [value(page, f"interfaces-{at}-port") for at in (0, 1)] == ["lan0", "wan0"]
@@ -76,13 +76,13 @@ def test_section_has_two_columns_for_each_port_except_links(client: Any, formed:
     assert ("peer_ports", {}) not in formed.calls, "the other gateway is asked on demand only"
 
 
-def test_section_is_hidden_without_a_peer_and_keeps_its_entries(client: Any, formed: FakeAgent) -> None:
+def test_interface_section_is_hidden_without_a_peer_and_keeps_its_entries(client: Any, formed: FakeAgent) -> None:
     formed.form(paired=False)
     assert formed.settings is not None
     formed.settings["interfaces"] = [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
     assert "hsmx-interfaces" not in client.get(PREFIX + "/").text
     assert client.post(PREFIX + "/", data={**GOOD, "heartbeat_ms": "200"}).status_code == 303
-    assert entries(formed)[0]["port"] == "wan0"
+    assert get_interface_entries(formed)[0]["port"] == "wan0"
 
 
 # ---- saving ----
@@ -92,9 +92,9 @@ def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, formed
     answer = save(client, interfaces__1__other=OTHER)
     assert answer.status_code == 303
     assert answer.location == PREFIX + "/?read_back=1#hsmx-interfaces"
-    assert entries(formed) == [WAN], "lan0, as it was shown, stays the gateways' own business"
+    assert get_interface_entries(formed) == [WAN], "lan0, as it was shown, stays the gateways' own business"
     page = client.get(answer.location).text
-    assert notes(page) == [
+    assert find_fetch_messages(page) == [
         "✓ wan0: gateway-a has 203.0.113.2/29, 2001:db8:9::2/64.",
         "✓ wan0: gateway-b has 203.0.113.3/29, 2001:db8:9::3/64.",
     ]
@@ -103,30 +103,30 @@ def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, formed
     assert answer.location == PREFIX + "/?tab=settings"
 
 
-def test_page_shows_the_peers_actual_addresses_after_saving(client: Any, formed: FakeAgent) -> None:
+def test_interfaces_page_shows_the_peers_actual_addresses_after_saving(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[-1]["addresses"] = ["203.0.113.6/29"]
     page = client.get(save(client, interfaces__1__other="203.0.113.3/29").location).text
-    assert notes(page)[1] == (
+    assert find_fetch_messages(page)[1] == (
         "✕ wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing; 203.0.113.6/29 is not in these settings."
     )
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     page = client.get(PREFIX + "/?read_back=1").text
-    assert notes(page)[0] == "! gateway-b does not answer. Check the cable."
-    assert notes(page)[2] == "✕ wan0: gateway-b did not answer."
+    assert find_fetch_messages(page)[0] == "! gateway-b does not answer. Check the cable."
+    assert find_fetch_messages(page)[2] == "✕ wan0: gateway-b did not answer."
 
 
-def test_reading_back_keeps_what_was_typed(client: Any, formed: FakeAgent) -> None:
+def test_reading_addresses_back_keeps_the_form_input(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="read_back", interfaces__1__other="half typed")
     assert value(answer.text, "interfaces-1-other") == "half typed"
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
 def test_emptied_field_leaves_the_port_unmanaged(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     assert save(client, base_revision="2", interfaces__1__other="").status_code == 303
-    assert entries(formed) == [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
+    assert get_interface_entries(formed) == [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
     save(client, base_revision="3", interfaces__1__mine="", interfaces__1__other="")
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
 def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: FakeAgent) -> None:
@@ -171,12 +171,12 @@ def test_errors_are_shown_beside_their_fields_and_input_is_kept(
         if name.startswith("interfaces") and not name.endswith("apart"):
             assert value(answer.text, name).split() == text.split()
     assert value(answer.text, "vip1-address") == "10.0.0.55/24"
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
-def test_different_subnets_are_accepted_when_ticked(client: Any, formed: FakeAgent) -> None:
+def test_different_subnets_are_accepted_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
     assert save(client, interfaces__1__other="198.51.100.3/29", interfaces__1__apart="y").status_code == 303
-    assert entries(formed)[0]["apart"] is True
+    assert get_interface_entries(formed)[0]["apart"] is True
 
 
 def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeAgent) -> None:
@@ -187,14 +187,14 @@ def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeA
 
 
 @pytest.mark.parametrize("name", ["<script>alert(1)</script>", "../../etc/passwd", "wan0\x1b[2J", "x" * 5000, ""])
-def test_a_forged_row_changes_nothing(client: Any, formed: FakeAgent, name: str) -> None:
+def test_a_forged_form_row_changes_nothing(client: Any, formed: FakeAgent, name: str) -> None:
     answer = save(client, interfaces__1__port=name, interfaces__1__other="203.0.113.3/29")
     assert answer.status_code == 422
     assert "<script>alert" not in answer.text
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
-def test_thousands_of_forged_rows_are_cut_short(client: Any, formed: FakeAgent) -> None:
+def test_thousands_of_forged_form_rows_are_truncated(client: Any, formed: FakeAgent) -> None:
     many = {f"interfaces-{at}-port": f"port{at}" for at in range(900)}
     answer = client.post(PREFIX + "/", data={**GOOD, **many, "action": "read_back"})
     assert answer.status_code == 200
@@ -205,10 +205,10 @@ def test_thousands_of_forged_rows_are_cut_short(client: Any, formed: FakeAgent) 
 def test_malformed_field_names_are_ignored(client: Any, formed: FakeAgent, at: str) -> None:
     answer = client.post(PREFIX + "/", data={**form_input(interfaces__1__other=OTHER), f"interfaces-{at}-port": "x"})
     assert answer.status_code == 303
-    assert entries(formed) == [WAN]
+    assert get_interface_entries(formed) == [WAN]
 
 
-def test_page_limits_the_number_of_port_rows(client: Any, formed: FakeAgent) -> None:
+def test_interfaces_page_limits_the_number_of_port_rows(client: Any, formed: FakeAgent) -> None:
     formed.ports += [port(f"lan0.{at}", f"10.99.{at}.1/24") for at in range(1, 100)]
     assert formed.settings is not None
     last = {"port": "lan0.99", "addresses": {OWN_ID: ["10.99.99.1/24"]}, "apart": False}
@@ -219,13 +219,13 @@ def test_page_limits_the_number_of_port_rows(client: Any, formed: FakeAgent) -> 
     assert page.count('<fieldset class="hsmx-link">') == 64
     changed = {"interfaces-0-port": "wan0", "interfaces-0-mine": MINE, "interfaces-0-other": OTHER}
     assert client.post(PREFIX + "/", data={**GOOD, **changed}).status_code == 303
-    assert entries(formed) == [last, WAN], "what is not shown is not lost"
+    assert get_interface_entries(formed) == [last, WAN], "what is not shown is not lost"
 
 
 # ---- the icon ----
 
 
-def test_fetch_fills_identical_port_names_and_reports_the_rest(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_identical_port_names_and_reports_the_rest(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports += [port("eth7", "192.0.2.9/24")]
     formed.ports += [port("dmz0", "192.0.2.1/29")]
     answer = save(
@@ -236,12 +236,12 @@ def test_fetch_fills_identical_port_names_and_reports_the_rest(client: Any, form
         interfaces__2__mine="192.0.2.1/29",
     )
     assert answer.status_code == 200
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
     assert value(answer.text, "interfaces-0-other") == "10.0.0.2/24"
     assert value(answer.text, "interfaces-1-other") == OTHER
     assert value(answer.text, "interfaces-2-other") == ""
     assert value(answer.text, "vip0-address") == "half typed"
-    assert notes(answer.text) == [
+    assert find_fetch_messages(answer.text) == [
         "✓ Filled in: lan0, wan0. Nothing is saved yet.",
         "! dmz0 is only on this gateway.",
         "! backup1 is only on the other gateway, or has no address here.",
@@ -249,25 +249,25 @@ def test_fetch_fills_identical_port_names_and_reports_the_rest(client: Any, form
     ]
 
 
-def test_fetch_does_not_overwrite_input(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_does_not_overwrite_input(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client, action="fetch_interfaces", interfaces__0__other="10.0.0.2/24", interfaces__1__other="203.0.113.4/29"
     )
     assert value(answer.text, "interfaces-1-other") == "203.0.113.4/29"
-    assert notes(answer.text)[:2] == [
+    assert find_fetch_messages(answer.text)[:2] == [
         "✓ lan0: the other gateway has these addresses.",
         "! wan0: your input was kept. The other gateway has 203.0.113.3/29, 2001:db8:9::3/64.",
     ]
 
 
-def test_fetch_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     answer = save(client, action="fetch_interfaces", interfaces__1__other="half typed")
-    assert notes(answer.text) == ["! gateway-b does not answer. Check the cable."]
+    assert find_fetch_messages(answer.text) == ["! gateway-b does not answer. Check the cable."]
     assert value(answer.text, "interfaces-1-other") == "half typed"
 
 
-def test_fetch_is_safe_with_hostile_port_names(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_is_safe_with_hostile_port_names(client: Any, formed: FakeAgent) -> None:
     names = ["<script>alert(1)</script>", "wan0\x1b[2J\x00", "\u202e0naw", "y" * 100_000, "é", "{{ 7*7 }}"]
     formed.peer_ports = [port(name, "203.0.113.3/29") for name in names]
     answer = save(client, action="fetch_interfaces")
@@ -276,20 +276,20 @@ def test_fetch_is_safe_with_hostile_port_names(client: Any, formed: FakeAgent) -
     assert "\x1b" not in answer.text
     assert "\u202e" not in answer.text
     assert "y" * 64 not in answer.text
-    assert "49" not in " ".join(notes(answer.text))
-    assert len(notes(answer.text)) == 8
+    assert "49" not in " ".join(find_fetch_messages(answer.text))
+    assert len(find_fetch_messages(answer.text)) == 8
     formed.peer_ports = [port(f"port{at}", "203.0.113.3/29") for at in range(1000)]
     answer = save(client, action="fetch_interfaces")
-    assert notes(answer.text)[-1] == "! 982 more interfaces have no match."
-    assert len(notes(answer.text)) == 21
+    assert find_fetch_messages(answer.text)[-1] == "! 982 more interfaces have no match."
+    assert len(find_fetch_messages(answer.text)) == 21
     formed.peer_ports *= 10
     answer = save(client, action="fetch_interfaces")
-    assert len(notes(answer.text)) == 1
+    assert len(find_fetch_messages(answer.text)) == 1
     assert value(answer.text, "interfaces-1-other") == ""
     formed.peer_ports = [port("wan0", "203.0.113.3/29"), port("wan0", "203.0.113.4/29")]
     answer = save(client, action="fetch_interfaces")
     assert value(answer.text, "interfaces-1-other") == ""
-    assert "several times" in notes(answer.text)[1]
+    assert "several times" in find_fetch_messages(answer.text)[1]
 
 
 # ---- who may ----
@@ -308,7 +308,7 @@ def test_viewer_cannot_change_addresses(make_app: Any, formed: FakeAgent) -> Non
 # ---- REST and command line ----
 
 
-def test_rest_reports_rows_current_addresses_and_fetchable_ones(client: Any, formed: FakeAgent) -> None:
+def test_rest_returns_configured_current_and_fetchable_addresses(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     report = client.get(PREFIX + "/api/interfaces").json
     assert report["interfaces"][1] == {
@@ -328,7 +328,7 @@ def test_rest_reports_rows_current_addresses_and_fetchable_ones(client: Any, for
     assert report["fetched"] == {}
 
 
-def test_rest_refuses_outside_of_a_cluster(client: Any, agent: FakeAgent) -> None:
+def test_interface_rest_route_is_refused_outside_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.get(PREFIX + "/api/interfaces")
     assert answer.status_code == 409
     assert "not in a cluster" in answer.json["error"]["message"]
@@ -340,31 +340,31 @@ def test_rest_saves_own_addresses_with_the_settings(client: Any, formed: FakeAge
         PREFIX + "/api/settings", json={"settings": wanted, "base_revision": 1}, headers={"X-HSMX-Cluster": "1"}
     )
     assert answer.status_code == 200
-    assert entries(formed) == [WAN]
+    assert get_interface_entries(formed) == [WAN]
 
 
 def test_command_line_sets_shows_and_clears_addresses(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split())
     assert result.exit_code == 0
-    assert entries(formed) == [{**WAN, "addresses": {PEER_ID: OTHER.split()}}]
+    assert get_interface_entries(formed) == [{**WAN, "addresses": {PEER_ID: OTHER.split()}}]
     report = json.loads(run(app, "network", "interfaces", "--json").stdout)
     assert [row["port"] for row in report["interfaces"]] == ["lan0", "wan0"]
     assert report["read_back"][0]["ok"]
     assert "✓ wan0: gateway-b has 203.0.113.3/29" in run(app, "network", "interfaces").stdout
     assert "Own addresses on wan0, gateway-b" in run(app, "settings").stdout
     assert run(app, "network", "set-interface", "wan0", "gateway-b").exit_code == 0
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
-def test_page_renders_with_many_vlans(client: Any, formed: FakeAgent) -> None:
+def test_interfaces_page_renders_with_many_vlans(client: Any, formed: FakeAgent) -> None:
     formed.ports += [{**formed.ports[0], "name": f"lan0.{at}", "addresses": [f"10.{at}.7.1/24"]} for at in range(1, 99)]
     assert client.get(PREFIX + "/").status_code == 200
 
 
-def test_apart_option_stays_until_it_is_cleared(app: Flask, formed: FakeAgent) -> None:
+def test_option_for_different_subnets_persists_until_it_is_cleared(app: Flask, formed: FakeAgent) -> None:
     for option, apart in ((["--apart"], True), ([], True), (["--together"], False)):
         assert run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split(), *option).exit_code == 0
-        assert [entry["apart"] for entry in entries(formed)] == [apart]
+        assert [entry["apart"] for entry in get_interface_entries(formed)] == [apart]
 
 
 @pytest.mark.parametrize(
@@ -381,15 +381,15 @@ def test_command_line_refuses_invalid_addresses(app: Flask, formed: FakeAgent, a
     result = run(app, "network", "set-interface", *arguments, "--json")
     assert result.exit_code == 1
     assert "error" in json.loads(result.stdout)
-    assert entries(formed) == []
+    assert get_interface_entries(formed) == []
 
 
 def test_command_line_fetches_the_peers_addresses(app: Flask, formed: FakeAgent) -> None:
     report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
     assert report["filled"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
     assert report["revision"] == 2
-    assert [entry["port"] for entry in entries(formed)] == ["lan0", "wan0"]
-    assert entries(formed)[1] == WAN
+    assert [entry["port"] for entry in get_interface_entries(formed)] == ["lan0", "wan0"]
+    assert get_interface_entries(formed)[1] == WAN
     report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
     assert report["filled"] == {}
     assert len(report["unmatched"]) == 1

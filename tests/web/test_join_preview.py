@@ -18,7 +18,7 @@ from .test_forming import JOIN
 WARNING = {"key": "joiner_has_more", "text": "It has more rows.", "remedy": "Do not join.", "blocking": False}
 
 
-def offer(agent: FakeAgent, warned: bool) -> None:
+def set_join_preview(agent: FakeAgent, warned: bool) -> None:
     preview = {
         "own": {"name": "gateway-a", "rows": 12345, "files": 100000, "more_files": True, "database_bytes": None},
         "peer": {"name": "gateway-b", "rows": 7, "files": None, "more_files": False, "database_bytes": None},
@@ -28,10 +28,10 @@ def offer(agent: FakeAgent, warned: bool) -> None:
 
 
 @pytest.mark.parametrize("warned", [False, True])
-def test_the_page_shows_both_gateways_data_and_joins_when_confirmed(
+def test_join_page_shows_both_gateways_data_and_joins_when_confirmed(
     client: Any, agent: FakeAgent, warned: bool
 ) -> None:
-    offer(agent, warned)
+    set_join_preview(agent, warned)
     form = client.get(f"{PREFIX}/join").text
     assert "Joining replaces" in form
     assert 'value="save"' not in form
@@ -46,7 +46,7 @@ def test_the_page_shows_both_gateways_data_and_joins_when_confirmed(
     assert agent.calls[-1] == ("join", dict(agent.calls)["join_preview"])
 
 
-def test_the_page_joins_at_once_if_no_data_is_shared(client: Any, agent: FakeAgent) -> None:
+def test_join_page_joins_at_once_if_no_data_is_shared(client: Any, agent: FakeAgent) -> None:
     assert client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"}).status_code == 303
     assert agent.settings is not None
 
@@ -62,7 +62,7 @@ def test_the_page_joins_at_once_if_no_data_is_shared(client: Any, agent: FakeAge
         (False, [], True, "", True),
     ],
 )
-def test_the_command_shows_the_data_and_asks_only_a_person(
+def test_join_command_shows_the_data_and_prompts_only_interactively(
     app: Flask,
     agent: FakeAgent,
     monkeypatch: pytest.MonkeyPatch,
@@ -72,7 +72,7 @@ def test_the_command_shows_the_data_and_asks_only_a_person(
     answer: str,
     joins: bool,
 ) -> None:
-    offer(agent, warned)
+    set_join_preview(agent, warned)
     stdin = SimpleNamespace(isatty=lambda: terminal, readline=lambda: CODE)
     monkeypatch.setattr(membership_cli, "sys", SimpleNamespace(stdin=stdin, stdout=stdin, stderr=stdin))
     command = ["cluster", "join", "192.168.254.2", *arguments, "--sync", "192.168.254.1/30@sync0"]
@@ -84,10 +84,10 @@ def test_the_command_shows_the_data_and_asks_only_a_person(
 
 
 @pytest.mark.parametrize("captured", ["stdout", "stderr"])
-def test_a_script_at_a_terminal_that_captures_the_output_is_not_asked(
+def test_join_command_does_not_prompt_if_its_output_is_captured(
     app: Flask, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch, captured: str
 ) -> None:
-    offer(agent, warned=True)
+    set_join_preview(agent, warned=True)
     streams = dict.fromkeys(("stdin", "stdout", "stderr"), SimpleNamespace(isatty=lambda: True))
     monkeypatch.setattr(
         membership_cli, "sys", SimpleNamespace(**streams | {captured: SimpleNamespace(isatty=lambda: False)})

@@ -56,8 +56,8 @@ def connect(port: int) -> socket.socket:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("sent", [HALF, UNREAD], ids=["half a request", "an answer that nobody takes"])
-def test_who_stalls_does_not_hold_the_threads(port: int, sent: bytes) -> None:
-    with connect(port) as first:  # a connection has the bound only if the server was ready for it
+def test_stalled_clients_do_not_block_the_server_threads(port: int, sent: bytes) -> None:
+    with connect(port) as first:  # the limit applies only to connections that the server was ready for
         first.sendall(b"HEAD / HTTP/1.0\r\n\r\n")
         assert first.recv(4) == b"HTTP"
     stalled = [connect(port) for _ in range(web_server.threads)]

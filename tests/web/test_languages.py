@@ -10,13 +10,23 @@ from flask_hsmx_cluster.errors import ConfigError
 
 from ..tools.translations import TRANSLATED
 from .conftest import PREFIX
+from .fake_agent import FEATURE_SUPPORT
 
 ALARM = Sentence("Heartbeats from %(peer)s have stopped", peer="gateway-b")
-PAGES = ("/", "/events", "/history", "/rehearsal", "/revisions", "/networks", "/notifications", "/promise")
+PAGES = (
+    "/",
+    "/events",
+    "/history",
+    "/revisions",
+    "/networks",
+    "/notifications",
+    "/promise",
+    *(path for support in FEATURE_SUPPORT for path in support.TRANSLATED_PAGES),
+)
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
-def test_the_setting_chooses_the_language_of_pages_only(make_app, formed, language):
+def test_language_setting_applies_to_pages_only(make_app, formed, language):
     formed.alarms = [{"key": "peer", "severity": "critical", "text": ALARM, "remedy": "", "since_s": 1}]
     app = make_app(HSMX_CLUSTER_LANGUAGE=language)
     client = app.test_client()
@@ -50,19 +60,19 @@ def test_pages_below_a_prefix_named_api_are_translated(make_app, formed):
     assert app.test_client().get("/api/cluster/api/status").status_code == 200
 
 
-def test_an_unknown_language_is_refused_by_name(make_app):
+def test_an_unknown_language_is_refused_and_named_in_the_error(make_app):
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_LANGUAGE"):
         make_app(HSMX_CLUSTER_LANGUAGE="deutsch")
 
 
-def test_times_are_in_the_browsers_zone(app):
+def test_times_are_shown_in_the_browsers_time_zone(app):
     with app.test_request_context(headers={"Cookie": f"{ZONE_COOKIE}=Asia/Tokyo"}):
         assert format_time("2030-03-05T23:04:00+00:00") == "6 Mar 2030, 08:04 JST"
         assert format_time("yesterday") == "yesterday"
 
 
 @pytest.mark.parametrize("zone", ["Mars/Olympus", "../../etc/passwd", "Europe", "zone.tab", "x" * 500])
-def test_an_invalid_zone_is_ignored(app, zone):
+def test_an_invalid_time_zone_is_ignored(app, zone):
     with app.test_request_context():
         expected = format_time(0)
     with app.test_request_context(headers={"Cookie": f"{ZONE_COOKIE}={zone}"}):

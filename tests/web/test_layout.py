@@ -23,7 +23,7 @@ PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 RESERVED = {"self", "super", "loop", "caller", "true", "false", "none", "True", "False", "None", "request", "url_for"}
 
 
-def app_with(make_app: Any, layout: str, **templates: str) -> Flask:
+def make_app_with_layout(make_app: Any, layout: str, **templates: str) -> Flask:
     app: Flask = make_app(HSMX_CLUSTER_BASE_TEMPLATE="layout.html", WTF_CSRF_ENABLED=False)
     app.jinja_loader = DictLoader(
         {"layout.html": layout, "own.html": "{% macro field() %}own{% endmacro %}"} | templates
@@ -37,7 +37,7 @@ def names_in_our_templates(app: Flask) -> set[str]:
 
 
 def visible_pages(app: Flask) -> dict[str, tuple[int, str]]:
-    """Return status and words of each page, without the numbers, which change."""
+    """Return the status code and text of each page. Numbers are removed, because they vary."""
     answers = {name: app.test_client().get(path) for name, path in pages(app).items() if "support" not in name}
     return {
         name: (answer.status_code, re.sub(r"<[^>]*>|\d", "", answer.text))
@@ -47,13 +47,13 @@ def visible_pages(app: Flask) -> dict[str, tuple[int, str]]:
 
 
 @pytest.mark.slow
-def test_no_name_of_the_layout_changes_a_page(make_app: Any, agent: FakeAgent) -> None:
+def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any, agent: FakeAgent) -> None:
     quarantine(agent)
-    plain = app_with(make_app, BLOCKS)
+    plain = make_app_with_layout(make_app, BLOCKS)
     imports = "".join(f'{{% import "own.html" as {name} %}}' for name in sorted(names_in_our_templates(plain)))
     expected = visible_pages(plain)
     assert len(expected) > 20
-    assert visible_pages(app_with(make_app, imports + BLOCKS)) == expected
+    assert visible_pages(make_app_with_layout(make_app, imports + BLOCKS)) == expected
 
 
 @pytest.mark.parametrize(
@@ -66,15 +66,15 @@ def test_no_name_of_the_layout_changes_a_page(make_app: Any, agent: FakeAgent) -
         "{% with status = 1 %}" + BLOCKS.replace("content", "content scoped") + "{% endwith %}",
     ],
 )
-def test_a_layout_may_define_names_in_any_way(make_app: Any, formed: FakeAgent, layout: str) -> None:
-    assert "<form" in app_with(make_app, layout).test_client().get(f"{PREFIX}/networks").text
+def test_a_layout_may_define_its_variables_in_any_way(make_app: Any, formed: FakeAgent, layout: str) -> None:
+    assert "<form" in make_app_with_layout(make_app, layout).test_client().get(f"{PREFIX}/networks").text
 
 
-def test_the_layout_sees_its_own_names(make_app: Any, formed: FakeAgent) -> None:
+def test_the_hosts_layout_sees_its_own_variables(make_app: Any, formed: FakeAgent) -> None:
     layout = (
         '{% import "own.html" as form %}{{ active }} {{ services }} {% block head %}{{ form.field() }}{% endblock %}'
     )
-    app = app_with(make_app, layout + "{% block content %}{% endblock %}")
+    app = make_app_with_layout(make_app, layout + "{% block content %}{% endblock %}")
     app.context_processor(lambda: {"active": "network"})
     app.jinja_env.globals["services"] = "menu"
     text = app.test_client().get(f"{PREFIX}/").text
@@ -85,13 +85,15 @@ def test_the_layout_sees_its_own_names(make_app: Any, formed: FakeAgent) -> None
 def test_a_hosts_own_page_may_use_the_layouts_imports(make_app: Any, formed: FakeAgent) -> None:
     page = """{% extends "hsmx_cluster/_page.html" %}
     {% block hsmx_content %}{{ widgets.field() }} {{ status.node.name }}{% endblock %}"""
-    app = app_with(make_app, '{% import "own.html" as widgets %}' + BLOCKS, **{"hsmx_cluster/failover.html": page})
+    app = make_app_with_layout(
+        make_app, '{% import "own.html" as widgets %}' + BLOCKS, **{"hsmx_cluster/failover.html": page}
+    )
     assert "own gateway-a" in app.test_client().get(f"{PREFIX}/failover").text
 
 
 def test_a_refused_write_is_shown_in_a_layout_with_an_error_macro(make_app: Any, agent: FakeAgent) -> None:
     make_passive(agent)
-    app = app_with(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
+    app = make_app_with_layout(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
     text = host(app, refused()).post("/voucher").text
     assert text.startswith("Hotel")
     assert "This gateway is passive" in text

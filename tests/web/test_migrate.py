@@ -52,7 +52,7 @@ def migrate(app: Flask, script: str, *options: str) -> Result:
     return run(app, "migrate", "--user", APP_USER.pw_name, *options, "--", "sh", "-c", script)
 
 
-def test_the_program_runs_as_the_user_with_the_ticket_and_the_restart_without(
+def test_migration_runs_as_the_app_user_and_only_it_gets_the_write_ticket(
     app: Flask, steps: Agent, tmp_path: Path
 ) -> None:
     restarted = tmp_path / "restarted"
@@ -75,7 +75,7 @@ def test_the_program_runs_as_the_user_with_the_ticket_and_the_restart_without(
         (("--user", APP_USER.pw_name, "--then", "'"), "is not a command"),
     ],
 )
-def test_bad_input_is_refused_before_any_write_pauses(
+def test_invalid_input_is_refused_before_writes_are_paused(
     app: Flask, steps: Agent, options: tuple[str, ...], message: str
 ) -> None:
     result = run(app, "migrate", *options, "--", "true")
@@ -84,7 +84,9 @@ def test_bad_input_is_refused_before_any_write_pauses(
 
 
 @pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])
-def test_only_a_leading_gateway_that_has_changed_takes_over(app: Flask, steps: Agent, mode: str, changed: bool) -> None:
+def test_takeover_happens_only_in_lead_mode_after_a_schema_change(
+    app: Flask, steps: Agent, mode: str, changed: bool
+) -> None:
     steps.mode = mode
     steps.changed = changed
     assert migrate(app, "true").exit_code == 0
@@ -92,7 +94,9 @@ def test_only_a_leading_gateway_that_has_changed_takes_over(app: Flask, steps: A
 
 
 @pytest.mark.parametrize(("mode", "summary"), [("lead", "migrated and active"), ("in_place", "but it is not active")])
-def test_the_summary_names_the_role_that_the_agent_reports(app: Flask, steps: Agent, mode: str, summary: str) -> None:
+def test_migration_summary_names_the_role_that_the_agent_reports(
+    app: Flask, steps: Agent, mode: str, summary: str
+) -> None:
     steps.mode = mode
     assert summary in migrate(app, "true").output
 
@@ -108,7 +112,7 @@ def test_a_failed_program_ends_the_migration_and_names_the_next_step(
     assert (result.exit_code, steps.calls) == (1, ["begin", "end"])
 
 
-def test_the_program_is_stopped_when_the_other_gateway_writes_again(app: Flask, steps: Agent) -> None:
+def test_migration_program_is_stopped_when_the_other_gateway_writes_again(app: Flask, steps: Agent) -> None:
     steps.refusals["renew"] = RequestRefused("gateway-a has resumed its writes.")
     result = migrate(app, "exec sleep 600")
     assert "has resumed its writes" in result.output

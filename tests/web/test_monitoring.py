@@ -26,7 +26,9 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
     formed.notify = [
         {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
     ]
-    (certificate,) = (gateway.certificate for gateway in formed.renewing.facts.values() if gateway.name == "gateway-a")
+    (certificate,) = (
+        gateway.certificate for gateway in formed.renewing.reports.values() if gateway.name == "gateway-a"
+    )
     ends = certificate.not_after if certificate else 0
     answer = client.get(f"{PREFIX}/metrics")
     assert answer.status_code == 200
@@ -59,7 +61,7 @@ def test_metrics_keep_their_precision_and_have_no_duplicate_series(client: Flask
     assert len(lines) == len(set(lines))
 
 
-def test_only_the_configured_token_admits_a_monitor(make_app: Any, formed: FakeAgent) -> None:
+def test_monitoring_accepts_only_the_configured_token(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=lambda action: False, HSMX_CLUSTER_METRICS_TOKEN=TOKEN)
     client = app.test_client()
     for path in ("metrics", "health", "role"):
@@ -74,14 +76,14 @@ def test_no_token_is_accepted_if_none_is_configured(make_app: Any, formed: FakeA
     assert client.get(f"{PREFIX}/metrics", headers={"Authorization": "Bearer "}).status_code == 403
 
 
-def test_health_and_role_can_be_configured_as_public(make_app: Any, formed: FakeAgent) -> None:
+def test_health_and_role_endpoints_can_be_configured_as_public(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False, HSMX_CLUSTER_PUBLIC_HEALTH="true").test_client()
     assert client.get(f"{PREFIX}/health").text == "healthy\n"
     assert client.get(f"{PREFIX}/role").text == "active\n"
     assert client.get(f"{PREFIX}/metrics").status_code == 403
 
 
-def test_role_is_503_on_any_but_the_active_gateway(client: FlaskClient, formed: FakeAgent) -> None:
+def test_role_endpoint_returns_503_unless_the_gateway_is_active(client: FlaskClient, formed: FakeAgent) -> None:
     formed.role = "passive"
     answer = client.get(f"{PREFIX}/role", headers={"Accept": "application/json"})
     assert (answer.status_code, answer.json) == (503, {"role": "passive"})
@@ -104,7 +106,7 @@ def test_public_endpoints_cache_the_status(make_app: Any, formed: FakeAgent) -> 
     assert len(status_requests) <= 1 + (time.monotonic() - began) / monitoring.FRESH_S
 
 
-def test_health_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:
+def test_health_endpoint_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:
     status = formed.verb_status()
     status["node"]["health"] = [{"key": "disk_0", "text": "the disk is nearly full", "moves": True}]
     formed.verb_status = lambda: status  # type: ignore[method-assign]
@@ -112,7 +114,7 @@ def test_health_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:
     assert (answer.status_code, answer.text) == (503, "unhealthy: the disk is nearly full\n")
 
 
-def test_agents_refusal_is_no_internal_server_error(client: FlaskClient, formed: FakeAgent) -> None:
+def test_agent_refusal_does_not_cause_a_500_response(client: FlaskClient, formed: FakeAgent) -> None:
     formed.refusals["status"] = AgentUnavailable("It does not answer.")
     assert client.get(f"{PREFIX}/metrics").status_code == 503
 

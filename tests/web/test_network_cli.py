@@ -24,7 +24,7 @@ def stored_settings(agent: FakeAgent) -> dict[str, Any]:
     return agent.settings
 
 
-def test_added_entries_are_listed(app: Flask, formed: FakeAgent) -> None:
+def test_added_network_entries_are_listed(app: Flask, formed: FakeAgent) -> None:
     for arguments in (
         ("add", "10.20.0.1/16", "lan0", "--name", "guests"),
         ("add-alias", "10.0.0.7", "lan0", "--note", "printers"),
@@ -101,14 +101,16 @@ def test_two_thousand_aliases_are_imported_at_once(app: Flask, formed: FakeAgent
         (("import-aliases", "-"), "There is no address"),
     ],
 )
-def test_invalid_entries_are_refused(app: Flask, formed: FakeAgent, arguments: tuple[str, ...], message: str) -> None:
+def test_invalid_network_entries_are_refused(
+    app: Flask, formed: FakeAgent, arguments: tuple[str, ...], message: str
+) -> None:
     result = run(app, *arguments)
     assert result.exit_code == 1, result.output
     assert message in result.stderr, result.output
     assert "propose" not in [verb for verb, _arguments in formed.calls]
 
 
-def test_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> None:
+def test_alias_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> None:
     text = "10.0.0.7\n10.0.0.999\n10.0.0.8 fine\n" + "junk\n" * 50
     result = run(app, "import-aliases", "-", "--port", "lan0", text=text)
     assert result.exit_code == 1
@@ -116,7 +118,7 @@ def test_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> None:
     assert "41 more lines" in result.stderr
 
 
-def test_import_refuses_a_binary_file(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
+def test_alias_import_refuses_a_binary_file(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
     file = tmp_path / "list"
     file.write_bytes(b"10.0.0.9 caf\xe9\n")
     result = run(app, "import-aliases", str(file), "--port", "lan0")

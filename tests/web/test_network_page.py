@@ -26,7 +26,7 @@ def add(client: FlaskClient, kind: str, revision: int = 1, **typed: str) -> Any:
     return client.post(f"{PAGE}/add/{kind}", data=data)
 
 
-def fill(agent: FakeAgent, count: int) -> None:
+def add_aliases(agent: FakeAgent, count: int) -> None:
     saved_settings(agent)["aliases"] = [
         {"address": f"10.50.{at // 250}.{at % 250 + 1}/32", "port": "lan0", "note": f"room <{at}>"}
         for at in range(count)
@@ -62,7 +62,7 @@ def fill(agent: FakeAgent, count: int) -> None:
         ),
     ],
 )
-def test_entry_is_added_and_listed(
+def test_network_entry_is_added_and_listed(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], key: str, row: dict[str, Any]
 ) -> None:
     answer = add(client, kind, **typed)
@@ -74,8 +74,8 @@ def test_entry_is_added_and_listed(
     assert str(row.get("address", row.get("destination"))) in page
 
 
-def test_long_list_is_paginated_and_searchable(client: FlaskClient, formed: FakeAgent) -> None:
-    fill(formed, 1000)
+def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, formed: FakeAgent) -> None:
+    add_aliases(formed, 1000)
     page = client.get(PAGE).text
     assert "1,000 IP aliases" in page
     assert "Page 1 of 10" in page
@@ -118,7 +118,7 @@ def test_page_reports_probe_duration_and_unprobed_addresses(client: FlaskClient,
     assert "250 of the new addresses were not probed" in client.get(PAGE).text
 
 
-def test_a_long_list_is_pasted(client: FlaskClient, formed: FakeAgent) -> None:
+def test_a_long_alias_list_can_be_pasted(client: FlaskClient, formed: FakeAgent) -> None:
     lines = "\n".join(f"10.50.{at // 250}.{at % 250 + 1} room {at}" for at in range(1000))
     assert add(client, "list", lines=lines, port="lan0").status_code == 303
     assert len(saved_settings(formed)["aliases"]) == 1000
@@ -169,15 +169,15 @@ def test_outdated_form_is_refused(client: FlaskClient, formed: FakeAgent) -> Non
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
 
 
-def test_agent_refusal_is_shown(client: FlaskClient, formed: FakeAgent) -> None:
+def test_network_page_shows_the_agents_refusal(client: FlaskClient, formed: FakeAgent) -> None:
     formed.refusals["propose"] = RequestRefused("gateway-b has a version that knows no networks yet.", "Update it.")
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 409
     assert "knows no networks yet" in answer.text
 
 
-def test_selected_entries_are_removed(client: FlaskClient, formed: FakeAgent) -> None:
-    fill(formed, 3)
+def test_selected_network_entries_are_removed(client: FlaskClient, formed: FakeAgent) -> None:
+    add_aliases(formed, 3)
     names = ["10.50.0.1", "10.50.0.3"]
     answer = client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": names})
     assert answer.status_code == 303
@@ -195,7 +195,7 @@ def test_selected_entries_are_removed(client: FlaskClient, formed: FakeAgent) ->
     ],
 )
 def test_invalid_removal_removes_nothing(client: FlaskClient, formed: FakeAgent, data: dict[str, Any]) -> None:
-    fill(formed, 3)
+    add_aliases(formed, 3)
     answer = client.post(f"{PAGE}/remove", data=data)
     assert answer.status_code == 409
     assert "<script>" not in answer.text.replace("<script src", "")
@@ -203,7 +203,7 @@ def test_invalid_removal_removes_nothing(client: FlaskClient, formed: FakeAgent,
 
 
 def test_settings_page_preserves_networks(client: FlaskClient, formed: FakeAgent) -> None:
-    fill(formed, 3)
+    add_aliases(formed, 3)
     page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
     data = {
@@ -229,10 +229,10 @@ def test_settings_page_preserves_networks(client: FlaskClient, formed: FakeAgent
     assert len(saved_settings(formed)["aliases"]) == 3
 
 
-def test_viewer_sees_no_buttons(make_app: Any, formed: FakeAgent) -> None:
+def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, formed: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     client = app.test_client()
-    fill(formed, 1)
+    add_aliases(formed, 1)
     page = client.get(PAGE).text
     assert "10.50.0.1/32" in page
     assert 'name="names"' not in page
@@ -252,7 +252,7 @@ def test_cross_site_request_adds_nothing(make_app: Any, formed: FakeAgent) -> No
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
-def test_unknown_kind_and_missing_cluster_change_nothing(client: FlaskClient, agent: FakeAgent) -> None:
+def test_unknown_entry_kind_or_missing_cluster_changes_nothing(client: FlaskClient, agent: FakeAgent) -> None:
     assert client.get(PAGE).status_code == REDIRECT
     assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == REDIRECT
     agent.form()
@@ -264,8 +264,8 @@ def change(client: FlaskClient, kind: str, entry: str, revision: int = 1, **type
     return client.post(f"{PAGE}/{kind}/{entry}", data=data)
 
 
-def test_an_alias_is_changed_in_its_place(client: FlaskClient, formed: FakeAgent) -> None:
-    fill(formed, 3)
+def test_an_edited_alias_keeps_its_position(client: FlaskClient, formed: FakeAgent) -> None:
+    add_aliases(formed, 3)
     page = client.get(PAGE).text
     assert f'href="{PAGE}/alias/10.50.0.2"' in page
     assert "0 networks, 3 IP aliases, 0 routes" in page
@@ -329,7 +329,7 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
         ("10.20.0.1/16", {"advertise": "slaac"}, "is an IPv4 network"),
     ],
 )
-def test_invalid_advertisements_are_refused(
+def test_invalid_router_advertisements_are_refused(
     client: FlaskClient, formed: FakeAgent, address: str, typed: dict[str, str], message: str
 ) -> None:
     saved_settings(formed)["networks"] = [

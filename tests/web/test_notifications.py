@@ -75,7 +75,7 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "notify", *arguments], input=text)
 
 
-def test_target_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+def test_notification_target_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
     assert "Nobody is notified of alarms yet" in client.get(PAGE).text
     assert post_form(client, "/mail", **TYPED).status_code == 303
     assert saved_targets(formed) == [{**ROW, "password": "geheim"}]
@@ -106,7 +106,7 @@ def test_target_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) ->
         ("syslog", {"address": "tcp://x:99999"}, "is not a valid server address"),
     ],
 )
-def test_errors_are_shown_without_the_password(
+def test_form_errors_are_shown_without_the_password(
     client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = post_form(client, f"/{kind}", **{**TYPED, **typed})
@@ -116,7 +116,7 @@ def test_errors_are_shown_without_the_password(
     assert not saved_targets(formed)
 
 
-def test_target_state_is_shown_without_the_password(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_notification_target_state_is_shown_without_the_password(client: FlaskClient, with_target: FakeAgent) -> None:
     assert "Everything was delivered" in client.get(PAGE).text
     with_target.notify[0] |= {"failures": 3, "error": "mail.example.com refuses <the> connection."}
     page = client.get(PAGE).text
@@ -127,9 +127,7 @@ def test_target_state_is_shown_without_the_password(client: FlaskClient, with_ta
     assert client.get(f"{PAGE}/target/other").status_code != 200
 
 
-def test_a_change_keeps_the_name_and_leaves_the_password_to_the_agent(
-    client: FlaskClient, with_target: FakeAgent
-) -> None:
+def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskClient, with_target: FakeAgent) -> None:
     changed = {**TYPED, "name": "else", "password": "", "least": "info"}
     assert post_form(client, "/target/night", **changed).status_code == 303
     assert saved_targets(with_target) == [{**ROW, "least": "info"}]
@@ -147,7 +145,7 @@ def test_test_message_shows_the_servers_reply(client: FlaskClient, with_target: 
     assert "✓" not in flashed
 
 
-def test_target_is_removed(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_notification_target_is_removed(client: FlaskClient, with_target: FakeAgent) -> None:
     assert post_form(client, "/target/night/remove").status_code == 303
     assert saved_targets(with_target) == []
 
@@ -161,7 +159,7 @@ def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient
     assert "mail-address" in labels
 
 
-def test_viewer_cannot_change_targets(make_app: Any, with_target: FakeAgent) -> None:
+def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Add a webhook" not in viewer.get(PAGE).text
@@ -169,7 +167,7 @@ def test_viewer_cannot_change_targets(make_app: Any, with_target: FakeAgent) -> 
         assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_command_line_manages_targets(app: Flask, with_target: FakeAgent) -> None:
+def test_command_line_manages_notification_targets(app: Flask, with_target: FakeAgent) -> None:
     assert "Everything was delivered" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["targets"]
     assert row["standing"]["failures"] == 0
@@ -189,7 +187,7 @@ def test_command_line_manages_targets(app: Flask, with_target: FakeAgent) -> Non
     assert len(saved_targets(with_target)) == 1
 
 
-def test_other_pages_preserve_targets(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, with_target: FakeAgent) -> None:
     form = {
         "base_revision": "1",
         "enabled": "y",
@@ -206,7 +204,7 @@ def test_other_pages_preserve_targets(client: FlaskClient, with_target: FakeAgen
     assert with_target.settings["notify"] == [ROW]
 
 
-def test_a_long_url_is_saved_whole(client: FlaskClient, formed: FakeAgent) -> None:
+def test_a_long_webhook_url_is_not_truncated(client: FlaskClient, formed: FakeAgent) -> None:
     url = f"https://x.example/workflows/{'0' * 300}?sig=x"
     assert not re.search(r'<input[^>]*maxlength[^>]*name="(address|password|recipients)"', client.get(PAGE).text)
     assert post_form(client, "/webhook", **{**TYPED, "address": url}).status_code == 303
@@ -223,7 +221,7 @@ def test_a_long_url_is_saved_whole(client: FlaskClient, formed: FakeAgent) -> No
     ],
     ids=["address", "password", "nine", "typo"],
 )
-def test_refusal_is_readable_and_shown_at_its_field(
+def test_validation_error_is_readable_and_shown_at_its_field(
     client: FlaskClient, formed: FakeAgent, field: str, typed: str, message: str
 ) -> None:
     page = post_form(client, "/mail", **{**TYPED, field: typed}).text

@@ -22,11 +22,22 @@ from flask_hsmx_cluster.firewall.manager import _parse_peer_addresses as named_p
 from flask_hsmx_cluster.web import api
 
 from .conftest import PREFIX
-from .fake_agent import CODE, OWN_ID, PEER_ID, FakeAgent, Json, cluster_settings, data_status, kept_row, put_aside
+from .fake_agent import (
+    CODE,
+    FEATURE_SUPPORT,
+    OWN_ID,
+    PEER_ID,
+    FakeAgent,
+    Json,
+    cluster_settings,
+    data_status,
+    kept_row,
+    make_archive,
+)
 
 schemathesis = pytest.importorskip("schemathesis")
 
-#: Requests of each operation, valid and not; the more the longer: HSMX_REST_EXAMPLES=500 tests/run web
+#: Generated requests per operation. For a longer run: HSMX_REST_EXAMPLES=500 tests/run web
 EXAMPLES = int(os.environ.get("HSMX_REST_EXAMPLES", "6"))
 HEADERS = {"X-HSMX-Cluster": "1"}
 REQUESTS = {request.wire_name: request for request in ControlRequest.__subclasses__()}
@@ -51,7 +62,7 @@ class StrictAgent(FakeAgent):
         return super().verb_resolve_conflict(keep)
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        self.aside[self._gateway(node)] = [{**put_aside(), "name": name}]
+        self.aside[self._resolve_node_id(node)] = [{**make_archive(), "name": name}]
         return super().verb_aside_delete(name, node)
 
 
@@ -66,8 +77,8 @@ def reset_agent(agent: FakeAgent) -> None:
     agent.form()
     agent.data = data_status()
     agent.quarantine = {OWN_ID: [kept_row(1)], PEER_ID: [kept_row(2)]}
-    agent.aside = {OWN_ID: [put_aside()], PEER_ID: []}
-    agent.renewing.guide = None
+    agent.aside = {OWN_ID: [make_archive()], PEER_ID: []}
+    agent.renewing.renewal = None
 
 
 @pytest.fixture
@@ -78,7 +89,7 @@ def document(client: Any, agent: FakeAgent) -> Json:
     return content
 
 
-def test_document_lists_exactly_the_rest_routes(app: Flask, document: Json) -> None:
+def test_openapi_document_lists_exactly_the_rest_routes(app: Flask, document: Json) -> None:
     rules = {
         (rule.rule.removeprefix(f"{PREFIX}/api").replace("<int:row_id>", "{row_id}"), method)
         for rule in app.url_map.iter_rules()
@@ -90,13 +101,13 @@ def test_document_lists_exactly_the_rest_routes(app: Flask, document: Json) -> N
     assert document["servers"] == [{"url": f"{PREFIX}/api"}]
 
 
-def test_document_is_valid_openapi(document: Json) -> None:
+def test_openapi_document_is_valid(document: Json) -> None:
     assert schemathesis.openapi.from_dict(document).validate() is None
     names = [operation["operationId"] for methods in document["paths"].values() for operation in methods.values()]
     assert len(names) == len(set(names))
 
 
-def test_document_needs_the_view_permission(make_app: Any, agent: FakeAgent) -> None:
+def test_openapi_document_needs_the_view_permission(make_app: Any, agent: FakeAgent) -> None:
     checked_actions: list[str] = []
     client = make_app(permission=lambda action: checked_actions.append(action) or False).test_client()
     answer = client.get(f"{PREFIX}/api/openapi.json")
@@ -105,7 +116,7 @@ def test_document_needs_the_view_permission(make_app: Any, agent: FakeAgent) -> 
     assert checked_actions == ["view"]
 
 
-def fits(argument: Argument, value: object) -> bool:
+def is_valid_value(argument: Argument, value: object) -> bool:
     try:
         values.read(argument.hint, value)
     except ValueError:
@@ -114,7 +125,7 @@ def fits(argument: Argument, value: object) -> bool:
 
 
 @pytest.mark.parametrize("path", [verb.rest.split()[1] for verb in VERBS.values() if verb.rest.startswith("POST")])
-def test_documented_arguments_match_the_agents(path: str, document: Json) -> None:
+def test_documented_arguments_match_those_that_the_agent_accepts(path: str, document: Json) -> None:
     """The document has the agent's required arguments, bounds and choices."""
     verb = api.OPERATIONS[path, "POST"].name
     table = VERBS[verb].arguments
@@ -140,9 +151,9 @@ def test_documented_arguments_match_the_agents(path: str, document: Json) -> Non
                 and isinstance(value, int) == (lowest is not None)
                 and (longest is not None or not isinstance(value, str))
             ):
-                assert fits(table[name], value) is is_valid, (name, value)
+                assert is_valid_value(table[name], value) is is_valid, (name, value)
         for value in schema.get("enum", ()):
-            assert fits(table[name], value), (name, value)
+            assert is_valid_value(table[name], value), (name, value)
 
 
 def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: FakeAgent, document: Json) -> None:
@@ -165,14 +176,10 @@ def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: F
         ("renewal/begin", {"kind": "certificate"}),
         ("renewal/look", {}),
         ("renewal/end", {}),
-        ("rehearsal/allow", {"day": "tuesday", "time": "04:00", "zone": "UTC"}),
-        ("rehearsal/disallow", {}),
         ("revisions/restore", {"revision": 1}),
         ("settings/revert", {}),
         ("settings/confirm", {}),
-        ("rehearsal/begin", {}),
-        ("rehearsal/stop", {}),
-        ("rehearsal/dismiss", {}),
+        *(post for support in FEATURE_SUPPORT for post in support.REST_POSTS),
         ("data/verify", {}),
         ("data/repair", {}),
         ("data/quarantine/sweep", {"action": "discard", "upto": 5}),

@@ -50,7 +50,7 @@ def saved_connections(agent: FakeAgent) -> list[dict[str, Any]]:
 
 
 @pytest.fixture
-def dialled(formed: FakeAgent) -> FakeAgent:
+def with_connection(formed: FakeAgent) -> FakeAgent:
     """A cluster with a connection that is up."""
     assert formed.settings is not None
     formed.settings["pppoe"] = [dict(ROW)]
@@ -62,7 +62,7 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "pppoe", *arguments], input=text)
 
 
-def test_connection_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+def test_pppoe_connection_is_added(client: FlaskClient, formed: FakeAgent) -> None:
     answer = post_form(client, **TYPED)
     assert answer.status_code == 303
     assert saved_connections(formed) == [{**ROW, "password": "geheim"}]
@@ -93,7 +93,7 @@ def test_errors_are_shown_at_their_fields_without_the_password(
     assert not saved_connections(formed)
 
 
-def test_connection_state_is_shown_without_the_password(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClient, with_connection: FakeAgent) -> None:
     page = client.get(PAGE).text
     assert "Up with 10.60.0.10" in page
     assert "ppp0" in page
@@ -102,26 +102,28 @@ def test_connection_state_is_shown_without_the_password(client: FlaskClient, dia
     assert client.get(f"{PAGE}/other").status_code != 200
 
 
-def test_a_change_keeps_the_name_and_leaves_the_password_to_the_agent(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_editing_a_connection_keeps_its_name_and_its_stored_password(
+    client: FlaskClient, with_connection: FakeAgent
+) -> None:
     assert post_form(client, "/fibre", **{**TYPED, "name": "else", "password": "", "mtu": "1400"}).status_code == 303
-    assert saved_connections(dialled) == [{**ROW, "mtu": 1400}]
+    assert saved_connections(with_connection) == [{**ROW, "mtu": 1400}]
     assert post_form(client, "/fibre", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_connection_is_removed(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_pppoe_connection_is_removed(client: FlaskClient, with_connection: FakeAgent) -> None:
     assert post_form(client, "/fibre/remove").status_code == 303
-    assert saved_connections(dialled) == []
+    assert saved_connections(with_connection) == []
 
 
-def test_connection_is_dialled_and_disconnected(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_pppoe_connection_is_dialled_and_disconnected(client: FlaskClient, with_connection: FakeAgent) -> None:
     for wish in ("disconnect", "connect"):
         assert post_form(client, f"/fibre/{wish}").status_code == 303
-        assert ("pppoe", {"name": "fibre", "connect": wish == "connect"}) in dialled.calls
-    dialled.refusals["pppoe"] = RequestRefused("Connections are dialled on the active gateway only.")
+        assert ("pppoe", {"name": "fibre", "connect": wish == "connect"}) in with_connection.calls
+    with_connection.refusals["pppoe"] = RequestRefused("Connections are dialled on the active gateway only.")
     assert "active gateway only" in post_form(client, "/fibre/connect").text
 
 
-def test_viewer_cannot_change_connections(make_app: Any, dialled: FakeAgent) -> None:
+def test_viewer_cannot_change_connections(make_app: Any, with_connection: FakeAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Disconnect" not in viewer.get(PAGE).text
@@ -129,14 +131,14 @@ def test_viewer_cannot_change_connections(make_app: Any, dialled: FakeAgent) -> 
         assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_command_line_manages_connections(app: Flask, dialled: FakeAgent) -> None:
+def test_command_line_manages_connections(app: Flask, with_connection: FakeAgent) -> None:
     assert "Up with 10.60.0.10" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["connections"]
     assert row["standing"]["state"] == "up"
     assert row["password"] == ""
     options = ("--port", "lan0", "--user", "x", "--no-default-route", "--password-stdin")
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 0
-    assert saved_connections(dialled)[1] == {
+    assert saved_connections(with_connection)[1] == {
         **ROW,
         "name": "spare",
         "user": "x",
@@ -145,23 +147,26 @@ def test_command_line_manages_connections(app: Flask, dialled: FakeAgent) -> Non
     }
     assert run(app, "add", "spare", *options, text="geheim\n").exit_code == 1
     assert run(app, "change", "spare", "--mtu", "1400", "--off").exit_code == 0
-    assert (saved_connections(dialled)[1]["mtu"], saved_connections(dialled)[1]["enabled"]) == (1400, False)
+    assert (saved_connections(with_connection)[1]["mtu"], saved_connections(with_connection)[1]["enabled"]) == (
+        1400,
+        False,
+    )
     assert run(app, "remove", "spare").exit_code == 0
-    assert len(saved_connections(dialled)) == 1
+    assert len(saved_connections(with_connection)) == 1
     assert run(app, "disconnect", "fibre").exit_code == 0
-    assert ("pppoe", {"name": "fibre", "connect": False}) in dialled.calls
+    assert ("pppoe", {"name": "fibre", "connect": False}) in with_connection.calls
     assert run(app, "remove", "nobody").exit_code == 1
 
 
-def test_rest_api_connects_and_disconnects(client: FlaskClient, dialled: FakeAgent) -> None:
+def test_rest_api_connects_and_disconnects_pppoe(client: FlaskClient, with_connection: FakeAgent) -> None:
     wish = {"name": "fibre", "connect": True}
     answer = client.post(f"{PREFIX}/api/pppoe", json=wish, headers={"X-HSMX-Cluster": "1"})
     assert answer.status_code == 200
-    assert ("pppoe", {"name": "fibre", "connect": True}) in dialled.calls
+    assert ("pppoe", {"name": "fibre", "connect": True}) in with_connection.calls
 
 
 @pytest.mark.parametrize("path", ["pppoe/fibre/remove", "pppoe", "pppoe/fibre", "networks/remove", "networks/add/list"])
-def test_outside_of_a_cluster_nothing_is_done(client: FlaskClient, agent: FakeAgent, path: str) -> None:
+def test_pppoe_actions_do_nothing_outside_a_cluster(client: FlaskClient, agent: FakeAgent, path: str) -> None:
     answer = client.post(f"{PREFIX}/{path}", data={"base_revision": "0", "names": "10.0.0.9"})
     assert answer.status_code in (302, 303)
     assert answer.location == f"{PREFIX}/"

@@ -25,7 +25,7 @@ def fetch_guarantees(client: FlaskClient) -> dict[str, tuple[int | None, int | N
     }
 
 
-def test_the_page_is_linked_and_has_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
+def test_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").get_data(as_text=True)
     text = client.get(PAGE).get_data(as_text=True)
     assert all(f'id="{fault.value}"' in text for fault in Fault)

@@ -22,8 +22,8 @@ PAGE = PREFIX + "/quarantine"
 
 
 @pytest.fixture
-def waiting(formed: FakeAgent) -> FakeAgent:
-    """Three rows wait on the other gateway, none here."""
+def with_quarantine(formed: FakeAgent) -> FakeAgent:
+    """The peer has three quarantined rows; this gateway has none."""
     formed.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete"))
     return formed
 
@@ -41,7 +41,7 @@ def reapply_calls(agent: FakeAgent) -> list[dict[str, Any]]:
 # ---- looking ----
 
 
-def test_list_opens_on_the_gateway_with_waiting_changes(client: Any, waiting: FakeAgent) -> None:
+def test_quarantine_list_opens_on_the_gateway_with_waiting_changes(client: Any, with_quarantine: FakeAgent) -> None:
     page = get_page(client)
     assert ">gateway-a\n" in page
     assert ">gateway-b\n" in page
@@ -51,7 +51,7 @@ def test_list_opens_on_the_gateway_with_waiting_changes(client: Any, waiting: Fa
     assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
-def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, formed: FakeAgent) -> None:
+def test_a_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, kept_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
@@ -65,15 +65,15 @@ def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, 
     assert "The change to voucher KX7-22Q was applied again." in get_page(client, answer.location)
 
 
-def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, waiting: FakeAgent) -> None:
+def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, with_quarantine: FakeAgent) -> None:
     page = get_page(client, PREFIX + "/")
     assert f'href="/network/cluster/quarantine?node={PEER_ID}">Quarantine on gateway-b: 3 …</a>' in page
-    waiting.quarantine[PEER_ID].clear()
+    with_quarantine.quarantine[PEER_ID].clear()
     assert "Quarantine on" not in get_page(client, PREFIX + "/")
 
 
-def test_list_is_filtered_by_table_and_state(client: Any, waiting: FakeAgent) -> None:
-    waiting.quarantine[PEER_ID][1]["state"] = "discarded"
+def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.quarantine[PEER_ID][1]["state"] = "discarded"
     page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.room")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
@@ -85,7 +85,7 @@ def test_list_is_filtered_by_table_and_state(client: Any, waiting: FakeAgent) ->
     assert "No changes match" in get_page(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
-def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, formed: FakeAgent) -> None:
+def test_changes_of_one_row_are_grouped_under_their_table(client: Any, formed: FakeAgent) -> None:
     counter = kept_row(1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1)
     formed.keep(OWN_ID, counter, kept_row(208, transaction_changes=2), kept_row(209))
     page = get_page(client)
@@ -101,13 +101,15 @@ def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, for
 @pytest.mark.parametrize(
     ("path", "form"), [("reapply", {"row_id": "1"}), ("many", {"action": "discard", "id": "1"}), ("many/stop", {})]
 )
-def test_the_filter_survives_an_action(client: Any, waiting: FakeAgent, path: str, form: dict[str, str]) -> None:
+def test_quarantine_filter_is_kept_after_an_action(
+    client: Any, with_quarantine: FakeAgent, path: str, form: dict[str, str]
+) -> None:
     address = f"{PAGE}?node={PEER_ID}&table=public.voucher&state="
     back = get_page(client, address).partition('name="back" value="')[2].partition('"')[0]
     assert client.post(f"{PAGE}/{path}", data={**form, "node": PEER_ID, "back": back}).location == address
 
 
-def test_list_is_paginated(client: Any, formed: FakeAgent) -> None:
+def test_quarantine_list_is_paginated(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
     page = get_page(client)
     requests = []
@@ -121,19 +123,19 @@ def test_list_is_paginated(client: Any, formed: FakeAgent) -> None:
     assert "First page" in page
 
 
-def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, waiting: FakeAgent) -> None:
-    waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     page = get_page(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
     assert ">gateway-a\n" in page
 
 
-def test_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:
+def test_quarantine_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:
     formed.refusals["quarantine"] = RequestRefused("This gateway's database is not shared.", "Make it ready.")
     assert "database is not shared" in get_page(client)
 
 
-def test_change_page_shows_the_values(client: Any, formed: FakeAgent) -> None:
+def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, formed: FakeAgent) -> None:
     formed.keep(
         OWN_ID,
         kept_row(
@@ -153,12 +155,12 @@ def test_change_page_shows_the_values(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
-def test_unknown_change_is_refused(client: Any, waiting: FakeAgent, query: str) -> None:
+def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: FakeAgent, query: str) -> None:
     assert "There is no" in get_page(client, f"{PAGE}/row?{query}", 409)
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", '"><img src=x onerror=alert(1)>', "<b>%(x)s%"])
-def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, text: str) -> None:
+def test_hostile_values_are_escaped(client: Any, formed: FakeAgent, text: str) -> None:
     formed.keep(OWN_ID, kept_row(1, text=text, note=text, table_name=text, new_row={text: text}))
     formed.conflict_of[1] = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
     for answer in (
@@ -171,30 +173,32 @@ def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, tex
         assert text not in answer.text
 
 
-def test_invalid_queries_cause_no_server_error(client: Any, waiting: FakeAgent) -> None:
+def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: FakeAgent) -> None:
     long = "table=" + "x" * 5000
     other = "node=" + "c" * 32
     for query in ("node=%00%27", long, "after=-5", "after=nonsense", "state=%3Cb%3E", other):
         assert client.get(f"{PAGE}?{query}").status_code in (200, 409)
-    assert all(len(arguments.get("table", "")) <= 200 for verb, arguments in waiting.calls if verb == "quarantine")
+    assert all(
+        len(arguments.get("table", "")) <= 200 for verb, arguments in with_quarantine.calls if verb == "quarantine"
+    )
 
 
 # ---- making again ----
 
 
-def test_reapply_button_applies_the_change(client: Any, waiting: FakeAgent) -> None:
+def test_reapply_button_applies_the_change(client: Any, with_quarantine: FakeAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 303
-    assert waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "reapplied"
     assert "1 change was applied again." in get_page(client, answer.location)
 
 
-def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of()
+def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.conflict_of[1] = conflict_of()
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
     assert answer.status_code == 409
-    assert waiting.quarantine[PEER_ID][0]["state"] == "kept"
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
     assert "Now on gateway-a" in page
     assert ">60</td>" in page
     assert ">90</td>" in page
@@ -202,33 +206,33 @@ def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: 
     assert f'name="seen" value="{"5" * 64}"' in page
 
 
-def test_overwriting_needs_its_own_confirmation(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of()
+def test_overwriting_needs_its_own_confirmation(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.conflict_of[1] = conflict_of()
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
     answer = client.post(f"{PAGE}/reapply", data=form)
     assert answer.status_code == 409
     assert "Tick this" in answer.text
-    assert not reapply_calls(waiting)[-1]["overwrite"]
+    assert not reapply_calls(with_quarantine)[-1]["overwrite"]
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID, "sure": "y"}).status_code == 409
-    assert not reapply_calls(waiting)[-1]["overwrite"], "a tick without having seen the conflict is none"
+    assert not reapply_calls(with_quarantine)[-1]["overwrite"], "a tick without having seen the conflict is none"
     assert client.post(f"{PAGE}/reapply", data={**form, "sure": "y"}).status_code == 303
-    assert reapply_calls(waiting)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
+    assert reapply_calls(with_quarantine)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
 
 
-def test_a_row_that_changed_after_it_was_shown_is_shown_again(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of(seen="6" * 64)
+def test_overwrite_is_confirmed_again_if_the_row_changed_meanwhile(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.conflict_of[1] = conflict_of(seen="6" * 64)
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64, "sure": "y"}
     answer = client.post(f"{PAGE}/reapply", data=form)
     assert answer.status_code == 409
     assert "6" * 64 in answer.text
-    assert waiting.quarantine[PEER_ID][0]["state"] == "kept"
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
 
 
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
 def test_overwriting_is_not_offered_if_it_cannot_resolve_the_conflict(
-    client: Any, waiting: FakeAgent, kind: str
+    client: Any, with_quarantine: FakeAgent, kind: str
 ) -> None:
-    waiting.conflict_of[1] = conflict_of(kind)
+    with_quarantine.conflict_of[1] = conflict_of(kind)
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 409
     assert "Overwrite" not in answer.text
@@ -246,14 +250,14 @@ def test_conflict_survives_serialization() -> None:
 
 
 @pytest.mark.parametrize("path", ["/quarantine/reapply", "/quarantine/many", "/quarantine/many/stop", "/verify"])
-def test_nothing_changes_without_a_token(make_app: Any, waiting: FakeAgent, path: str) -> None:
+def test_quarantine_actions_require_a_csrf_token(make_app: Any, with_quarantine: FakeAgent, path: str) -> None:
     answer = make_app().test_client().post(PREFIX + path, data={"row_id": "1", "id": "1", "node": PEER_ID})
     assert answer.status_code == 409
     assert "Nothing was done" in answer.text
-    assert not {verb for verb, _arguments in waiting.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
+    assert not {verb for verb, _arguments in with_quarantine.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
 
 
-def test_viewer_sees_no_button(make_app: Any, waiting: FakeAgent) -> None:
+def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     for path in (PAGE, f"{PAGE}/row?id=1&node={PEER_ID}", PREFIX + "/verify"):
@@ -348,7 +352,7 @@ def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAge
 
 
 @pytest.mark.parametrize("guest", [HOSTILE, "Cy;=1+1;", "Di\t=1+1", " =1+1", '",=1+1,"', "Ed\r=1+1"])
-def test_an_export_has_a_guests_text_exactly_and_harmlessly(client: Any, formed: FakeAgent, guest: str) -> None:
+def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: FakeAgent, guest: str) -> None:
     formed.keep(OWN_ID, kept_row(1, text=guest, new_row={"name": guest}))
     table, listed = (client.get(f"{PAGE}/export?format={form}").text for form in ("csv", "json"))
     assert (table + listed).replace("\n", "").isprintable()
@@ -360,10 +364,10 @@ def test_an_export_has_a_guests_text_exactly_and_harmlessly(client: Any, formed:
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_export_retries_a_refused_page(
+def test_export_retries_a_page_that_the_agent_refused(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
-    """The agent refuses who asks too often, and the other gateway may be away for a second: half a file was given."""
+    """A rate limit or a short outage of the peer must not truncate the exported file."""
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
     formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 700)))
     give = formed.verb_quarantine
@@ -383,8 +387,8 @@ def test_export_retries_a_refused_page(
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_an_export_has_long_values_whole(client: Any, formed: FakeAgent, form: str) -> None:
-    """Of a row of more than 100 kB it had the beginnings only."""
+def test_export_does_not_truncate_long_values(client: Any, formed: FakeAgent, form: str) -> None:
+    """The values of a row of more than 100 kB are exported in full."""
     formed.keep(
         OWN_ID,
         kept_row(1),
@@ -407,17 +411,17 @@ def test_an_export_has_long_values_whole(client: Any, formed: FakeAgent, form: s
     assert rows[1]["shortened"] in (False, "false")
 
 
-def test_export_as_json_is_one_array(client: Any, waiting: FakeAgent) -> None:
+def test_export_as_json_is_one_array(client: Any, with_quarantine: FakeAgent) -> None:
     answer = client.get(f"{PAGE}/export?format=json&node={PEER_ID}&table=public.voucher")
     assert [row["id"] for row in answer.json] == [1, 2]
     assert client.get(f"{PAGE}/export?format=json&node={OWN_ID}").json == []
-    requests = [arguments for verb, arguments in waiting.calls if verb == "quarantine"]
+    requests = [arguments for verb, arguments in with_quarantine.calls if verb == "quarantine"]
     assert all(request["whole"] for request in requests)
 
 
-def test_export_errors_are_reported_before_the_file_begins(client: Any, waiting: FakeAgent) -> None:
+def test_export_errors_are_reported_before_the_file_begins(client: Any, with_quarantine: FakeAgent) -> None:
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
-    waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
+    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.status_code == 502
     assert "Content-Disposition" not in answer.headers

@@ -1,4 +1,4 @@
-"""The proofs on the page, the forced failover, and what monitors are told."""
+"""The proofs on the page, the forced failover, and the replies to monitors."""
 
 import pytest
 from click.testing import CliRunner
@@ -9,7 +9,7 @@ from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.web import monitoring
 
 from .conftest import PREFIX
-from .fake_agent import proof, unready
+from .fake_agent import make_unready_status, proof
 
 FAILED = proof("files_portal", "Directory portal", "failed", "<b>/srv/portal</b> differs.", "gateway-b")
 UNKNOWN = proof("state_disk", "State disk", "unknown", "State disk: no recent observation.", "gateway-b")
@@ -25,22 +25,22 @@ def alarm(severity, text="The disk is nearly full."):
 
 
 @pytest.mark.parametrize(("proofs", "answer"), [([UNKNOWN], "Unknown."), ([UNKNOWN, FAILED], "No.")])
-def test_the_page_distinguishes_unknown_from_failed_readiness(client, formed, proofs, answer):
-    formed.readiness = unready(*proofs)
+def test_status_page_distinguishes_unknown_from_failed_readiness(client, formed, proofs, answer):
+    formed.readiness = make_unready_status(*proofs)
     assert f"</strong> {answer}" in parts(client)["readiness"]
 
 
-def test_the_page_lists_each_proof_as_text_with_its_gateway_and_age(client, formed):
-    formed.readiness = unready(FAILED)
+def test_status_page_lists_each_readiness_proof_with_its_gateway_and_age(client, formed):
+    formed.readiness = make_unready_status(FAILED)
     listing = parts(client)["proofs"]
     assert "&lt;b&gt;/srv/portal" in listing
     assert "gateway-b · observed" in listing
     assert "0 of 1" in listing
 
 
-def test_forcing_is_offered_only_while_the_pair_is_not_ready(client, formed):
+def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, formed):
     assert 'name="force"' not in parts(client)["plan_failover"]
-    formed.readiness = unready(FAILED)
+    formed.readiness = make_unready_status(FAILED)
     assert 'name="force"' in parts(client)["plan_failover"]
     assert 'name="force"' in parts(client)["plan_maintenance"]
 
@@ -56,13 +56,13 @@ def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
 def test_without_redundancy_ready_answers_503_and_health_200(client, formed, monkeypatch):
     monkeypatch.setattr(monitoring, "FRESH_S", 0.0)
     assert client.get(f"{PREFIX}/ready").status_code == 200
-    formed.readiness = unready(FAILED, UNKNOWN)
+    formed.readiness = make_unready_status(FAILED, UNKNOWN)
     answer = client.get(f"{PREFIX}/ready")
     assert (answer.status_code, answer.text) == (503, "not ready: files_portal, state_disk\n")
     assert client.get(f"{PREFIX}/health").status_code == 200
 
 
-def test_ready_answers_503_without_an_agent(client):
+def test_ready_endpoint_answers_503_without_an_agent(client):
     assert client.get(f"{PREFIX}/ready").status_code == 503
 
 
@@ -76,8 +76,8 @@ def test_ready_answers_503_without_an_agent(client):
         ([], [alarm("critical")], 2, "CRITICAL"),
     ],
 )
-def test_the_check_prints_one_line_and_exits_as_a_nagios_plugin(run, formed, proofs, alarms, code, level):
-    formed.readiness = unready(*proofs) | {"ready": not proofs}
+def test_nagios_check_prints_one_line_and_uses_plugin_exit_codes(run, formed, proofs, alarms, code, level):
+    formed.readiness = make_unready_status(*proofs) | {"ready": not proofs}
     formed.alarms = alarms
     (line,) = run("status", "--check", code=code).output.splitlines()
     assert line.startswith(f"CLUSTER {level} - ")
@@ -85,16 +85,16 @@ def test_the_check_prints_one_line_and_exits_as_a_nagios_plugin(run, formed, pro
     run("status")
 
 
-def test_the_check_calls_maintenance_a_warning(run, formed):
-    formed.readiness = unready(MAINTAINED)
+def test_nagios_check_reports_maintenance_as_a_warning(run, formed):
+    formed.readiness = make_unready_status(MAINTAINED)
     formed.maintenance_s = 60
     assert "maintenance" in run("status", "--check", code=1).output
 
 
 @pytest.mark.parametrize(("own_fault", "code"), [([], 1), ([alarm("critical")], 2)])
-def test_the_check_calls_a_reboot_in_maintenance_a_warning(run, formed, own_fault, code):
+def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, formed, own_fault, code):
     formed.peer |= {"role": "unknown", "maintenance": True}
-    formed.readiness = unready(FAILED)
+    formed.readiness = make_unready_status(FAILED)
     silence = alarm("critical") | {"key": "peer", "cause": "maintenance"}
     formed.alarms = [alarm("warning") | {"key": "maintenance"}, silence, *own_fault]
     assert "\n" not in run("status", "--check", code=code).output.strip()
@@ -104,18 +104,18 @@ def test_the_check_calls_a_reboot_in_maintenance_a_warning(run, formed, own_faul
     ("proofs", "alarms", "answer"),
     [([UNKNOWN], [], f"Unknown. {UNKNOWN['text']}"), ([FAILED, UNKNOWN], [alarm("critical")], f"No. {FAILED['text']}")],
 )
-def test_the_command_answers_about_a_failover_as_the_page_does(run, client, formed, proofs, alarms, answer):
-    formed.readiness = unready(*proofs)
+def test_status_command_and_page_report_the_same_failover_readiness(run, client, formed, proofs, alarms, answer):
+    formed.readiness = make_unready_status(*proofs)
     formed.alarms = alarms
     assert f"Would a failover work now? {answer}\n" in run("status").output
     assert f"</strong> {escape(answer)}</span>" in client.get(f"{PREFIX}/").text
 
 
-def test_the_check_says_unknown_if_the_app_is_not_found():
+def test_nagios_check_reports_unknown_if_the_app_is_not_found():
     result = CliRunner().invoke(cluster, ["status", "--check"], obj=ScriptInfo("no_such_app", set_debug_flag=False))
     assert (result.exit_code, result.output) == (3, "CLUSTER UNKNOWN - Could not import 'no_such_app'.\n")
 
 
-def test_the_check_says_unknown_without_an_agent(run):
+def test_nagios_check_reports_unknown_without_an_agent(run):
     (line,) = run("status", "--check", code=3).output.splitlines()
     assert line.startswith("CLUSTER UNKNOWN - ")

@@ -14,7 +14,7 @@ from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlche
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.web.read_only import is_refusal
 
-from .fake_agent import FakeAgent, peer_status
+from .fake_agent import FakeAgent, make_peer_status
 
 GUARD = "This gateway is not the active one: public.voucher is shared data and cannot be changed here\nHINT:  Write ..."
 
@@ -50,7 +50,7 @@ def write_through_an_engine() -> None:
 
 
 def host(app: Flask, error: Exception) -> Any:
-    """Give the app a view whose write fails, and return a client that sees what users see."""
+    """Add a view whose write fails to the app, and return a test client for it."""
     app.add_url_rule("/voucher", "voucher", lambda: raise_(error), methods=["GET", "POST"])
     app.config.update(PROPAGATE_EXCEPTIONS=False)
     return app.test_client()
@@ -65,10 +65,10 @@ def make_passive(agent: FakeAgent) -> None:
     assert agent.settings is not None
     agent.settings["virtual_ips"].append({"address": "2001:db8::5/64", "port": "lan0"})
     agent.role = "passive"
-    agent.peer = {**peer_status(), "role": "active"}
+    agent.peer = {**make_peer_status(), "role": "active"}
 
 
-def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
+def test_refused_write_page_links_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
     make_passive(agent)
     answer = host(app, refused()).post("/voucher", data={"count": 5})
     assert answer.status_code == 409
@@ -82,7 +82,7 @@ def test_the_page_leads_to_the_active_gateway(app: Flask, agent: FakeAgent) -> N
 
 
 @pytest.mark.parametrize("how", [{"json": {}}, {"headers": {"Accept": "application/json"}}])
-def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
+def test_api_clients_get_a_refused_write_as_json(app: Flask, agent: FakeAgent, how: Any) -> None:
     make_passive(agent)
     answer = host(app, refused()).post("/voucher", **how)
     assert answer.status_code == 409
@@ -93,7 +93,7 @@ def test_programs_get_json(app: Flask, agent: FakeAgent, how: Any) -> None:
 
 @pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
 @pytest.mark.parametrize("propagate", [False, True])
-def test_refusal_that_bypasses_error_handlers_gets_the_page(
+def test_refused_write_that_bypasses_error_handlers_still_gets_its_page(
     app: Flask, agent: FakeAgent, where: str, propagate: bool
 ) -> None:
     app.config["PROPAGATE_EXCEPTIONS"] = propagate
@@ -114,14 +114,16 @@ def test_refusal_that_bypasses_error_handlers_gets_the_page(
     assert "This gateway is passive" in answer.text
 
 
-def test_the_app_keeps_its_own_methods(make_app: Callable[..., Flask]) -> None:
+def test_flask_app_methods_are_not_monkeypatched(make_app: Callable[..., Flask]) -> None:
     app = make_app(TESTING=False)
     assert host(app, ValueError()).get("/voucher").status_code == 500
     assert app.test_client().get("/unknown").status_code == 404
     assert not [name for name in vars(app) if callable(getattr(Flask, name, None))]
 
 
-def test_a_late_refusal_has_the_hosts_headers(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
+def test_write_refused_after_the_view_keeps_the_hosts_response_headers(
+    make_app: Callable[..., Flask], agent: FakeAgent
+) -> None:
     make_passive(agent)
     app = make_app(TESTING=False)
     app.after_request(lambda response: response.headers.add("Access-Control-Allow-Origin", "*") or response)
@@ -145,14 +147,14 @@ def test_refused_write_sends_a_signal(app: Flask, agent: FakeAgent) -> None:
     assert received == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
 
 
-def test_page_has_no_link_without_the_agent(app: Flask) -> None:
+def test_refused_write_page_has_no_link_without_the_agent(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
     assert answer.status_code == 409
     assert "This gateway is passive" in answer.text
     assert "http://" not in answer.text
 
 
-def test_page_has_no_link_on_the_active_gateway(app: Flask, formed: FakeAgent) -> None:
+def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, formed: FakeAgent) -> None:
     text = host(app, refused()).post("/voucher").text
     assert "Wait a few seconds" in text
     assert "http://" not in text
@@ -187,7 +189,7 @@ def test_other_database_errors_reach_the_hosts_handler(make_app: Callable[..., F
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_hosts_own_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
+def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
     make_passive(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True)
@@ -228,7 +230,7 @@ def test_the_hosts_session_is_rolled_back_before_its_layout_reads(
     assert database.done[:2] == ["rollback", "reads"]
 
 
-def test_a_layout_that_fails_does_not_hide_the_reason(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
+def test_refused_write_is_explained_even_if_the_layout_fails(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
     make_passive(agent)
     answer = host(make_app(HSMX_CLUSTER_BASE_TEMPLATE="missing.html"), refused()).post("/voucher")
     assert answer.status_code == 409

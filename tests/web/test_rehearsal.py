@@ -6,8 +6,9 @@ import re
 
 import pytest
 
+from flask_hsmx_cluster.core.i18n.formats import format_milliseconds
 from flask_hsmx_cluster.core.node.control_server import ControlServer
-from flask_hsmx_cluster.rehearsal import cli
+from flask_hsmx_cluster.rehearsal import cli, text
 
 from ..unit.conftest import world  # noqa: F401
 from ..unit.rehearsal.conftest import stage  # noqa: F401
@@ -47,7 +48,7 @@ def visible_text(response) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", response.text).split())
 
 
-def test_the_begin_button_leads_to_a_sheet_that_both_gateways_serve(pair, client, app_of):
+def test_begin_button_leads_to_a_rehearsal_report_on_both_gateways(pair, client, app_of):
     assert "Fail over to B and measure the outage" in visible_text(client.get(PAGE))
     pair.go.clear()
     sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
@@ -65,7 +66,7 @@ def test_the_begin_button_leads_to_a_sheet_that_both_gateways_serve(pair, client
     assert sheet in client.get(PAGE).text
 
 
-def test_a_failure_is_shown_until_it_is_dismissed(pair, client):
+def test_a_failed_rehearsal_is_shown_until_it_is_dismissed(pair, client):
     pair.mute.add("B")
     sheet = client.post(f"{PAGE}/begin").location
     pair.finish()
@@ -85,14 +86,14 @@ def test_the_stop_button_stops_a_rehearsal(pair, client):
     assert "Rehearsal 1 was stopped" in visible_text(client.get(sheet))
 
 
-def test_an_obstacle_replaces_the_button(pair, client):
+def test_begin_button_is_replaced_by_the_reason_that_blocks_a_rehearsal(pair, client):
     pair.change_status("A", renewal={"kind": "firmware"})
     text = visible_text(client.post(f"{PAGE}/begin", follow_redirects=True))
     assert "The rehearsal did not begin." in text
     assert "Begin the rehearsal" not in text
 
 
-def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
+def test_weekly_rehearsal_window_can_be_enabled_and_disabled(pair, client, app_of):
     client.set_cookie("hsmx_zone", "Europe/Berlin")
     assert 'value="Europe/Berlin"' in client.get(f"{PAGE}/window").text.partition("<datalist")[0]
     form = {"day": "monday", "time": "03:30", "zone": "Asia/Tokyo"}
@@ -111,7 +112,7 @@ def test_a_window_is_allowed_and_switched_off(pair, client, app_of):
     assert "does not have this change yet" in text
 
 
-def test_changes_need_the_permission_and_a_token(pair, app_of):
+def test_rehearsal_actions_require_permission_and_a_csrf_token(pair, app_of):
     viewer = app_of("A", permission=lambda action: action == "view").test_client()
     form = {"day": "monday", "time": "03:30", "zone": "UTC"}
     assert "<button" not in viewer.get(PAGE).text
@@ -122,7 +123,7 @@ def test_changes_need_the_permission_and_a_token(pair, app_of):
     assert not [kind for kind in pair.world.a.event_kinds() if "rehearsal" in kind]
 
 
-def test_an_unknown_sheet_is_reported(client):
+def test_an_unknown_rehearsal_report_id_shows_an_error(client):
     assert client.get(f"{PAGE}/sheets/x").status_code == 404
     assert "There is no such rehearsal." in client.get(f"{PAGE}/sheets/00000000").text
 
@@ -153,3 +154,7 @@ def test_the_commands_run_a_rehearsal(pair, run, monkeypatch):
     assert "Rehearsal 1 passed" in run("rehearsal", "show", listed[-1][:8]).output
     assert "No weekly" in run("rehearsal", "disallow").output
     assert "No rehearsal is under way" in run("rehearsal", "stop", code=1).output
+
+
+def test_rehearsal_durations_use_the_shared_formatter():
+    assert text.format_milliseconds is format_milliseconds

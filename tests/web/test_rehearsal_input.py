@@ -23,16 +23,16 @@ def test_the_twelve_hour_clock_is_understood(typed: str, time: str) -> None:
 
 
 @pytest.mark.parametrize("typed", ["", "4", "24:00", "4:60", "4.5", "16 pm", "04:00:30", "4-5"])
-def test_an_invalid_time_is_not_guessed(typed: str) -> None:
+def test_an_invalid_time_is_refused(typed: str) -> None:
     assert normalise_time(typed) == typed
 
 
 @pytest.mark.parametrize(("typed", "zone"), [("america/new york", "America/New_York"), ("GMT+1", "GMT+1")])
-def test_zone_names_are_case_insensitive_but_not_guessed(typed: str, zone: str) -> None:
+def test_time_zone_names_are_case_insensitive_but_not_guessed(typed: str, zone: str) -> None:
     assert normalise_zone(typed) == zone
 
 
-def test_page_command_and_rest_allow_the_same_window(
+def test_page_command_and_rest_normalise_the_rehearsal_window_alike(
     client: Any, run: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def allow(day: str, time: str, zone: str, **_more: Any) -> dict[str, Any]:

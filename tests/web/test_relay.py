@@ -15,7 +15,7 @@ from .fake_agent import FakeAgent
 
 TYPE = "application/octet-stream"
 BOTH = pytest.mark.parametrize("verb", ["pair", "peer"])
-MOST = 640 * 1024
+MAX_BODY_BYTES = 640 * 1024
 
 
 @BOTH
@@ -32,31 +32,31 @@ def test_message_is_relayed_unchanged(make_app: Any, agent: FakeAgent, verb: str
 
 
 @BOTH
-def test_message_of_maximum_size_is_relayed(client: Any, agent: FakeAgent, verb: str) -> None:
-    assert client.post(f"{PREFIX}/{verb}", data=b"x" * MOST, content_type=TYPE).status_code == 200
+def test_peer_message_of_maximum_size_is_relayed(client: Any, agent: FakeAgent, verb: str) -> None:
+    assert client.post(f"{PREFIX}/{verb}", data=b"x" * MAX_BODY_BYTES, content_type=TYPE).status_code == 200
 
 
 @BOTH
 @pytest.mark.parametrize(
     ("options", "code"),
     [
-        ({"data": b"x" * (MOST + 1), "content_type": TYPE}, 413),
+        ({"data": b"x" * (MAX_BODY_BYTES + 1), "content_type": TYPE}, 413),
         ({"data": b"x", "content_type": "application/json"}, 415),
         ({"data": {"message": "x"}}, 415),
         ({"data": b"", "content_type": TYPE}, 400),
     ],
 )
-def test_invalid_requests_are_refused(client: Any, agent: FakeAgent, verb: str, options: Any, code: int) -> None:
+def test_invalid_peer_requests_are_refused(client: Any, agent: FakeAgent, verb: str, options: Any, code: int) -> None:
     answer = client.post(f"{PREFIX}/{verb}", **options)
     assert (answer.status_code, answer.data) == (code, b"")
     assert agent.calls == []
 
 
 @BOTH
-def test_a_body_of_unstated_length_is_bounded_too(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_a_body_without_content_length_is_limited_in_size(client: Any, agent: FakeAgent, verb: str) -> None:
     answer = client.post(
         f"{PREFIX}/{verb}",
-        input_stream=io.BytesIO(b"x" * (MOST + 5)),
+        input_stream=io.BytesIO(b"x" * (MAX_BODY_BYTES + 5)),
         content_type=TYPE,
         headers={"Transfer-Encoding": "chunked"},
         environ_overrides={"wsgi.input_terminated": True},
@@ -66,7 +66,7 @@ def test_a_body_of_unstated_length_is_bounded_too(client: Any, agent: FakeAgent,
 
 
 @BOTH
-def test_get_is_not_allowed(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_peer_endpoint_does_not_allow_get(client: Any, agent: FakeAgent, verb: str) -> None:
     assert client.get(f"{PREFIX}/{verb}").status_code == 405
 
 
@@ -81,7 +81,7 @@ def test_get_is_not_allowed(client: Any, agent: FakeAgent, verb: str) -> None:
         (ChecksFailed([Finding("x", "a secret finding", "Mend it.")]), 422),
     ],
 )
-def test_refusals_have_an_empty_body(client: Any, agent: FakeAgent, verb: str, error: Any, code: int) -> None:
+def test_relay_refusals_have_an_empty_body(client: Any, agent: FakeAgent, verb: str, error: Any, code: int) -> None:
     agent.refusals[verb] = error
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (code, b"")

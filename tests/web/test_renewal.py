@@ -1,4 +1,4 @@
-"""The page *Certificates and upgrades*, its commands and its REST requests, over the real guide."""
+"""The page *Certificates and upgrades*, its commands and its REST requests, over the real renewal steps."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ def text(client: Any) -> str:
     return " ".join(re.sub("<[^>]*>", " ", unescape(client.get(PAGE).text.replace("<wbr>", ""))).split())
 
 
-def states(client: Any) -> list[str]:
+def list_states(client: Any) -> list[str]:
     return re.findall(r'data-step="([a-z-]+)"', client.get(PAGE + "/live").text)
 
 
-def test_the_page_shows_both_certificates(client: Any, formed: FakeAgent) -> None:
-    formed.renewing.facts[OWN_ID] = formed.renewing.facts[OWN_ID].__class__(
-        **{**vars(formed.renewing.facts[OWN_ID]), "certificate": certificate(0xAB, -1)}
+def test_renewal_page_shows_both_certificates(client: Any, formed: FakeAgent) -> None:
+    formed.renewing.reports[OWN_ID] = formed.renewing.reports[OWN_ID].__class__(
+        **{**vars(formed.renewing.reports[OWN_ID]), "certificate": certificate(0xAB, -1)}
     )
     page_text = text(client)
     assert "✕ expired" in page_text
@@ -44,7 +44,7 @@ def test_the_page_shows_both_certificates(client: Any, formed: FakeAgent) -> Non
 def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
     assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
-    assert states(client) == [
+    assert list_states(client) == [
         "install-now",
         "reboot-now",
         "seen-next",
@@ -56,7 +56,7 @@ def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) 
     assert "Install the new certificate on gateway-b" in text(client)
     assert "Fail over …" not in text(client)
     formed.renewing.renew(PEER_ID)
-    assert states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
+    assert list_states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
     assert "Fail over …" in text(client)
     confirmation = client.get(PAGE + "/failover").text
     assert "10.0.0.100" in confirmation
@@ -65,14 +65,14 @@ def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) 
     assert done.status_code == 303
     assert done.location.endswith("/renewal")
     assert formed.role == "passive"
-    assert states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
+    assert list_states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
     assert "gateway-b is done, gateway-a is next" in text(client)
     formed.renewing.renew(OWN_ID)
-    assert set(states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
+    assert set(list_states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
     assert "Done: both gateways serve their new certificates." in text(client)
     assert "All steps are done." in text(client)
     client.post(PAGE + "/end")
-    assert states(client) == []
+    assert list_states(client) == []
     assert "Start" in text(client)
 
 
@@ -84,7 +84,7 @@ def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) 
         ({"certificate": certificate(9, -1)}, "serves an expired certificate"),
     ],
 )
-def test_an_obstacle_is_shown_and_no_failover_is_offered(
+def test_a_blocked_renewal_shows_the_reason_and_offers_no_failover(
     client: Any, formed: FakeAgent, changes: dict[str, Any], expected: str
 ) -> None:
     formed.renewing.begin("certificate")
@@ -101,14 +101,14 @@ def test_no_failover_is_offered_while_the_peer_is_not_ready(client: Any, formed:
     assert "Fail over …" not in text(client)
 
 
-def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, formed: FakeAgent) -> None:
+def test_an_upgrade_shows_both_versions_and_the_common_protocol(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
     page_text = text(client)
     assert "5.3.0 (previously 5.2.03)" in page_text
     assert "use protocol 4 for now" in page_text
-    formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
-        **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
+    formed.renewing.reports[PEER_ID] = formed.renewing.reports[PEER_ID].__class__(
+        **{**vars(formed.renewing.reports[PEER_ID]), "protocol_least": 5}
     )
     assert "versions are incompatible" in text(client)
     assert "Fail over …" not in text(client)
@@ -128,7 +128,7 @@ def test_a_button_checks_both_certificates(client: Any, formed: FakeAgent) -> No
     assert "Both certificates have been checked" in text(client)
 
 
-def test_a_refusal_of_the_agent_is_shown(client: Any, formed: FakeAgent) -> None:
+def test_renewal_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
     formed.refusals["renewal_begin"] = RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS.")
     answer = client.post(PAGE + "/begin", data={"kind": "certificate"})
     assert answer.status_code == 409

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.status import rest as status_rest
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json, cluster_settings, proof, unready
+from .fake_agent import FakeAgent, Json, cluster_settings, make_unready_status, proof
 from .test_api import HEADERS
 
 VIRTUAL_IP = "10.0.0.100"
@@ -23,37 +23,37 @@ VIRTUAL_IP = "10.0.0.100"
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handover, "HEAD_START_S", 0)
+    monkeypatch.setattr(handover, "ACTION_DELAY_S", 0)
     monkeypatch.setattr(status_rest, "READY_POLL_INTERVAL_S", 0)
 
 
-def changes(agent: FakeAgent) -> list[str]:
+def list_changing_calls(agent: FakeAgent) -> list[str]:
     return [verb for verb, arguments in agent.calls if VERBS[verb].changes and not arguments.get("dry_run")]
 
 
 def send(client: Any, agent: FakeAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any) -> int:
-    """Post a request and return its status. A 202 must be complete before anything changes."""
+    """Post a request and return its status. A 202 response must be sent before the action runs."""
     options = {"json": body, "headers": HEADERS, "base_url": f"http://{host}", "buffered": False, **options}
     with client.post(f"{PREFIX}/api/{path}", **options) as answer:
         if answer.status_code == 202:
             first_chunk = next(iter(answer.response))
             assert json.loads(first_chunk) == {"accepted": True}
             assert len(first_chunk) == answer.content_length
-            assert changes(agent) == []
+            assert list_changing_calls(agent) == []
         list(answer.response)
         return int(answer.status_code)
 
 
 @pytest.mark.parametrize(("path", "body"), [("failover", {}), ("maintenance", {"on": True}), ("leave", {})])
 @pytest.mark.parametrize(("host", "status"), [(VIRTUAL_IP, 202), ("10.0.0.1", 200)])
-def test_a_handover_is_answered_first_only_at_the_virtual_ip(
+def test_failover_request_is_answered_early_only_if_sent_to_the_virtual_ip(
     client: Any, formed: FakeAgent, path: str, body: Json, host: str, status: int
 ) -> None:
     assert send(client, formed, path, body, host) == status
-    assert changes(formed) == [path]
+    assert list_changing_calls(formed) == [path]
 
 
-def test_a_refusal_after_the_answer_becomes_an_event(
+def test_a_refusal_after_the_early_answer_is_recorded_as_an_event(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse() -> Json:
@@ -92,32 +92,34 @@ def test_an_unready_pair_fails_over_only_by_force(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 0)
-    formed.readiness = unready(proof("data", "Data", "failed", "The data is behind."))
+    formed.readiness = make_unready_status(proof("data", "Data", "failed", "The data is behind."))
     assert send(client, formed, "failover", {}) == 409
-    assert changes(formed) == []
+    assert list_changing_calls(formed) == []
     assert send(client, formed, "failover", {"force": True}) == 202
 
 
-def test_a_failover_waits_for_the_proofs(client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failover_waits_for_the_readiness_proofs(
+    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 120)
     ready = formed.verb_status()
-    statuses = [{**ready, "readiness": unready(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
+    statuses = [{**ready, "readiness": make_unready_status(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
     monkeypatch.setattr(formed, "verb_status", lambda: statuses.pop() if statuses else ready)
     assert send(client, formed, "failover", {}) == 202
     assert statuses == []
 
 
 @pytest.mark.parametrize(("moves", "status"), [({VIRTUAL_IP: "10.0.0.101"}, 202), ({"10.0.0.99": ""}, 200)])
-def test_settings_that_remove_the_address_are_answered_first(
+def test_settings_that_remove_the_requested_address_are_answered_before_saving(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
     assert send(client, formed, "settings", {"settings": cluster_settings(), "base_revision": 1}) == status
-    assert changes(formed) == ["propose"]
+    assert list_changing_calls(formed) == ["propose"]
 
 
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
-def test_a_name_behind_a_proxy_is_traced_to_its_address(
+def test_hostname_behind_a_proxy_is_traced_to_the_connected_address(
     client: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
 ) -> None:
     def endpoint(address: str) -> str:

@@ -51,7 +51,7 @@ API = {"X-HSMX-Cluster": "1"}
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
-    """Gateway A answers on the control socket. It has no heartbeat loop, so the rest of its status is a fake's."""
+    """Run gateway A's control server. It has no heartbeat loop, so the fake agent supplies the rest of its status."""
     without_real_links(monkeypatch)
     with in_memory() as root:
         world = World(root)
@@ -87,7 +87,7 @@ def unconfirmed(world: World) -> Any:
     return world.b.service.settings()["unconfirmed"]
 
 
-def test_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:
+def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**MOVED, "action": "review"})
     assert "you have 60 s to confirm" in text(review)
     assert "Start-up delay 3 s → 9 s" in text(review)
@@ -108,7 +108,7 @@ def test_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> No
     assert unconfirmed(world) is None
 
 
-def test_banner_polls_only_the_trial(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_trial_banner_polls_only_the_trial_state(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "apply"})
     monkeypatch.setattr(world.a.service, "status", None)
     assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
@@ -116,7 +116,7 @@ def test_banner_polls_only_the_trial(client: Any, world: World, monkeypatch: pyt
     assert client.get(f"{PREFIX}/revisions/trial.json").json == {"unconfirmed": None, "reverted": None}
 
 
-def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: Any, run: Any, world: World) -> None:
+def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: Any, run: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
     assert "3 s → 9 s" in text(review)
     assert "to confirm" not in text(review)
@@ -138,7 +138,7 @@ def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: 
     assert unconfirmed(world) is None
 
 
-def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, world: World) -> None:
+def test_notification_target_changes_have_no_revert_countdown(client: Any, world: World) -> None:
     typed = {"name": "log", "address": "192.0.2.7", "least": "info", "repeat_min": "5", "remind_h": "0"}
     for revision, path in enumerate(("syslog", "target/log", "target/log/remove"), 2):
         data = {**typed, "repeat_min": str(revision), "base_revision": str(revision), "action": "try"}
@@ -147,7 +147,7 @@ def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, 
         assert unconfirmed(world) is None
 
 
-def test_plain_post_saves_without_a_trial(client: Any, world: World) -> None:
+def test_plain_post_saves_settings_without_a_trial_period(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     assert hold_s(world.b) == 9
     assert unconfirmed(world) is None
@@ -190,7 +190,9 @@ def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: 
     assert "cannot undo a change automatically" in text(page)
 
 
-def test_former_revision_is_restored(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
+def test_an_earlier_settings_revision_can_be_restored(
+    client: Any, world: World, make_app: Callable[..., Flask]
+) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     listed = text(client.get(f"{PREFIX}/revisions"))
     assert "Saved by anna <i> on A" in listed
@@ -243,7 +245,7 @@ def test_command_line_supports_trials_and_revisions(run: Any, world: World, monk
     run("settings", "--dry-run", code=2)
 
 
-def test_flask_logins_user_is_the_default(make_app: Callable[..., Flask], world: World) -> None:
+def test_flask_login_supplies_the_user_name_by_default(make_app: Callable[..., Flask], world: World) -> None:
     flask_login = pytest.importorskip("flask_login")
     app = make_app()
     present = type("User", (flask_login.UserMixin,), {"id": 7, "email": "dora@hotel.example"})()
@@ -252,14 +254,14 @@ def test_flask_logins_user_is_the_default(make_app: Callable[..., Flask], world:
     assert world.b.store.attribution.user_of("handover_failed", "") == "dora@hotel.example"
 
 
-def test_a_failing_user_callable_stops_nothing(make_app: Callable[..., Flask], world: World) -> None:
+def test_a_failing_user_callable_does_not_block_requests(make_app: Callable[..., Flask], world: World) -> None:
     client = make_app(user=lambda: 1 / 0).test_client()
     assert client.post(f"{PREFIX}/api/failover", json={}, headers=API).status_code == 200
     with pytest.raises(ConfigError, match="user must be a callable"):
         make_app(user="anna")
 
 
-def test_removed_alias_is_replaced_by_the_virtual_ip_of_its_interface() -> None:
+def test_review_links_the_virtual_ip_if_the_alias_in_use_is_removed() -> None:
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
     moves = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
@@ -300,7 +302,9 @@ def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], fo
         assert "s3cret" not in page_text
 
 
-def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Callable[..., Flask], world: World) -> None:
+def test_a_masked_url_restores_the_stored_path_only_for_the_same_webhook(
+    make_app: Callable[..., Flask], world: World
+) -> None:
     hook = Target("chat", "webhook", "https://chat.example/s3cret", password="signing key")
     save_targets(world, hook)
     viewer = make_app(permission=lambda action: action == "view").test_client()
@@ -313,7 +317,7 @@ def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Call
     assert world.b.service._cluster.require_heads().applied.settings.notify == (replace(hook, least="info"),)
 
 
-def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
+def test_review_page_contains_no_password(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/pppoe", data={**FIBRE, "base_revision": "2", "action": "review"})
     assert "Enter the password again" in text(review)
     assert "s3cret" not in review.text
@@ -328,7 +332,7 @@ def button_fields(page: Any, label: str) -> dict[str, str]:
     return {button[1]: button[2]}
 
 
-def test_entries_are_saved_on_trial(client: Any, world: World) -> None:
+def test_network_entries_are_saved_with_a_trial_period(client: Any, world: World) -> None:
     def in_force() -> Any:
         return world.b.service._cluster.require_heads().applied.settings.pppoe
 
@@ -353,7 +357,7 @@ def test_entries_are_saved_on_trial(client: Any, world: World) -> None:
         assert added.password == "s3cret"
 
 
-def test_aliases_are_imported_on_trial(client: Any, run: Any, world: World, tmp_path: Path) -> None:
+def test_aliases_are_imported_with_a_trial_period(client: Any, run: Any, world: World, tmp_path: Path) -> None:
     def post(address: str, **how: Any) -> Any:
         return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
 
@@ -369,7 +373,7 @@ def test_aliases_are_imported_on_trial(client: Any, run: Any, world: World, tmp_
     assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_entry_commands_can_save_on_trial(app: Flask, world: World) -> None:
+def test_network_commands_can_save_with_a_trial_period(app: Flask, world: World) -> None:
     for line in (
         "notify add syslog log --address udp://192.0.2.7",
         "notify change log --off",

@@ -117,7 +117,9 @@ STATES: dict[str, tuple[Json, str, str]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: FakeAgent, state: str) -> None:
+def test_each_service_state_has_an_icon_and_a_description(
+    client: Any, app: Flask, formed: FakeAgent, state: str
+) -> None:
     formed.services, kind, text = STATES[state]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["services"]
     assert text in unescape(re.sub("<.*?>", "", part))

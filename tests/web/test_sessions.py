@@ -86,7 +86,7 @@ def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Ga
     assert client.get("/me").text == "anna"
 
 
-def test_a_stored_session_needs_no_cookie_and_is_refused_only_once(gateway: Gateway) -> None:
+def test_a_stored_session_needs_no_extra_cookie_and_its_save_is_refused_only_once(gateway: Gateway) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -146,13 +146,13 @@ def test_forged_cookie_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
     assert client.get_cookie(PENDING) is None
 
 
-def test_changes_too_large_for_a_cookie_get_the_refusal_page(gateway: Gateway) -> None:
+def test_session_changes_too_large_for_a_cookie_get_the_refusal_page(gateway: Gateway) -> None:
     gateway.active = False
     gateway.app.config["PROPAGATE_EXCEPTIONS"] = False
     assert gateway.app.test_client().get(f"/login?name={'a' * 4000}").status_code == 409
 
 
-def test_the_host_still_sees_its_own_interface(gateway: Gateway, app: Flask) -> None:
+def test_the_host_app_still_sees_its_own_session_interface(gateway: Gateway, app: Flask) -> None:
     gateway.app.test_client().get("/me")
     assert isinstance(gateway.app.session_interface, flask_session.sqlalchemy.SqlAlchemySessionInterface)
     assert gateway.app.session_interface.client is gateway.db

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.status import text as words
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
+from .fake_agent import PEER_ID, FakeAgent, cluster_settings, make_follower_status, make_peer_status, port
 
 GOOD = {
     "base_revision": "1",
@@ -56,8 +56,8 @@ def value(page: str, name: str) -> str:
     return unescape(chosen[1]) if chosen else ""
 
 
-def messages(page: str, name: str) -> str:
-    """Return what stands below a field."""
+def find_field_messages(page: str, name: str) -> str:
+    """Return the messages below a form field."""
     field = re.search(rf'id="{name}-messages">(.*?)</div>', page, re.S)
     return unescape(re.sub(r"<[^>]+>", " ", field[1])) if field else ""
 
@@ -76,7 +76,7 @@ def test_guest_network_is_not_shown_as_cut_when_the_peer_is_off(formed: FakeAgen
     status["peer"]["role"] = "unknown"
     drawn = draw_diagram(status)["network"]
     assert (drawn["state"], drawn["peer_state"]) == ("up", "down")
-    status["peer"]["role"] = "passive"  # heard over a cable of its own: the network between them is cut
+    status["peer"]["role"] = "passive"  # heartbeats arrive on a direct cable, but the network between them is cut
     assert draw_diagram(status)["network"]["state"] == "down"
 
 
@@ -104,7 +104,7 @@ def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
 
 def test_passive_gateway_shows_the_same_state(client: Any, formed: FakeAgent) -> None:
     formed.role = "passive"
-    formed.peer = {**peer_status(), "role": "active"}
+    formed.peer = {**make_peer_status(), "role": "active"}
     assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
 
 
@@ -117,7 +117,7 @@ def test_passive_gateway_shows_the_same_state(client: Any, formed: FakeAgent) ->
     ],
 )
 def test_page_shows_the_peers_state(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
-    formed.peer = {**peer_status(), **peer}
+    formed.peer = {**make_peer_status(), **peer}
     assert text in client.get(PREFIX + "/").text
 
 
@@ -135,9 +135,9 @@ def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None
     assert "✕" in page
 
 
-def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> None:
+def test_hostile_names_are_escaped(client: Any, formed: FakeAgent) -> None:
     bad = "<script>alert(1)</script>{{7*7}}"
-    formed.peer = {**peer_status(), "name": bad}
+    formed.peer = {**make_peer_status(), "name": bad}
     formed.ports.append(port("x'\"><b>{0}"))
     texts = [client.get(PREFIX + path).text for path in ("/", "/failover")]
     for text in [*texts, *client.get(PREFIX + "/status.json?parts=1").json["parts"].values()]:
@@ -145,7 +145,7 @@ def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> N
         assert "'\"><b>" not in text
 
 
-def test_form_offers_the_existing_ports(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_offers_the_existing_ports(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
     assert offered
@@ -166,7 +166,7 @@ def test_page_reports_an_absent_agent(client: Any) -> None:
 # ---- saving ----
 
 
-def test_form_saves_the_settings(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         heartbeat_ms="200",
@@ -247,7 +247,7 @@ def test_field_errors_keep_the_input(client: Any, formed: FakeAgent, name: str, 
     typed = {name.replace("-", "__"): text, "vip1__address": "10.0.0.77/24", "vip1__port": "lan0"}
     answer = save(client, **typed)
     assert answer.status_code == 422
-    assert message in messages(answer.text, name)
+    assert message in find_field_messages(answer.text, name)
     assert value(answer.text, name) == text
     assert value(answer.text, "vip1-address") == "10.0.0.77/24"
     assert "<script>" not in answer.text
@@ -274,12 +274,12 @@ def test_cross_field_errors_are_shown_beside_the_field(
 ) -> None:
     answer = save(client, **changes)
     assert answer.status_code == 422
-    assert message in messages(answer.text, name)
+    assert message in find_field_messages(answer.text, name)
     for changed, text in changes.items():
         assert value(answer.text, changed.replace("__", "-")) == text
 
 
-def test_off_subnet_is_allowed_when_ticked(client: Any, formed: FakeAgent) -> None:
+def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
@@ -290,19 +290,19 @@ def test_agent_findings_are_shown_beside_the_field(client: Any, formed: FakeAgen
         Finding("peer", "The other gateway does not answer.", "Switch it on."),
     ]
     answer = save(client)
-    assert "02:11 answers for 10.0.0.100." in messages(answer.text, "vip0-address")
-    assert "The other end is odd." in messages(answer.text, "sync-other-address")
+    assert "02:11 answers for 10.0.0.100." in find_field_messages(answer.text, "vip0-address")
+    assert "The other end is odd." in find_field_messages(answer.text, "sync-other-address")
     assert "The other gateway does not answer." in answer.text
-    assert messages(answer.text, "sync-mine-address") == ""
+    assert find_field_messages(answer.text, "sync-mine-address") == ""
 
 
-def test_finding_is_shown_at_the_second_virtual_ip_if_only_it_is_filled(client: Any, formed: FakeAgent) -> None:
+def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: Any, formed: FakeAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
-    assert "Enter the virtual IP" in messages(answer.text, "vip0-address")
+    assert "Enter the virtual IP" in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
-def test_agent_refusal_is_shown(client: Any, formed: FakeAgent) -> None:
+def test_settings_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
     formed.refusals["propose"] = PeerUnavailable("gateway-b did not confirm.", "Try again.")
     answer = save(client, heartbeat_ms="150")
     assert answer.status_code == 502
@@ -310,7 +310,7 @@ def test_agent_refusal_is_shown(client: Any, formed: FakeAgent) -> None:
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
-def test_concurrent_change_is_reported(client: Any, formed: FakeAgent) -> None:
+def test_concurrent_settings_change_is_reported(client: Any, formed: FakeAgent) -> None:
     formed.settings = {
         **cluster_settings(),
         "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
@@ -338,11 +338,11 @@ def test_check_button_saves_nothing(client: Any, formed: FakeAgent) -> None:
     assert value(answer.text, "heartbeat_ms") == "150"
     formed.findings = [Finding("virtual_ip_in_use", "In use.", "Choose another.", "virtual_ips.0.address")]
     answer = save(client, action="check")
-    assert "In use." in messages(answer.text, "vip0-address")
+    assert "In use." in find_field_messages(answer.text, "vip0-address")
     assert "propose" not in dict(formed.calls)
 
 
-def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
+def test_disabling_cluster_mode_asks_for_confirmation(client: Any, formed: FakeAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
     assert answer.status_code == REDIRECT
@@ -353,7 +353,7 @@ def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
 # ---- the virtual IP moves while the page is open ----
 
 
-def test_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         node="b" * 32,
@@ -378,7 +378,7 @@ def test_failover_dialog_reflects_readiness(client: Any, formed: FakeAgent) -> N
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_cut_path_shows_no_old_measurements(client: Any, formed: FakeAgent) -> None:
+def test_a_cut_link_shows_no_stale_measurements(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
@@ -388,7 +388,7 @@ def test_cut_path_shows_no_old_measurements(client: Any, formed: FakeAgent) -> N
 # ---- fetching the other gateway's addresses ----
 
 
-def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_only_ports_with_identical_names(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         action="fetch",
@@ -404,7 +404,7 @@ def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> Non
     assert value(answer.text, "vip0-address") == "half typed"
 
 
-def test_fetch_takes_the_address_in_the_subnet_of_this_column(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, formed: FakeAgent) -> None:
     formed.ports[0]["addresses"] = ["10.0.0.1/24", "fd00::1/64"]
     formed.peer_ports[0]["addresses"] = ["10.0.0.2/24", "fd00::2/64", "fe80::2/64"]
     for mine, other in (("10.0.0.1/24", "10.0.0.2/24"), ("fd00::1/64", "fd00::2/64")):
@@ -424,7 +424,7 @@ def test_peer_ports_are_served_as_json(client: Any, formed: FakeAgent) -> None:
     assert result["only_there"] == ["backup1"]
 
 
-def test_fetch_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
@@ -471,7 +471,7 @@ def test_gateway_leaves_the_cluster(client: Any, formed: FakeAgent) -> None:
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
 def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, progress: Any, warned: bool) -> None:
     formed.role = "passive"
-    formed.data = following_status(copying=True, **progress)
+    formed.data = make_follower_status(copying=True, **progress)
     assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned
     client.post(PREFIX + "/leave")
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
@@ -505,7 +505,7 @@ def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None
     assert "tried again every few seconds" in page
 
 
-def test_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
+def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
     theirs = copy.deepcopy(cluster_settings())
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
@@ -521,8 +521,8 @@ def test_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
-    """On a gateway that stood by, the other one's settings are in force, and its own are kept beside them."""
+def test_settings_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
+    """A passive gateway applies the peer's settings, and keeps its own as the conflicting version."""
     beside = copy.deepcopy(cluster_settings())
     beside["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "beside", "changed_at": "", "settings": beside, "mine": mine}
@@ -540,7 +540,7 @@ def test_element_ids_are_unique_on_a_page(make_app: Any, formed: FakeAgent) -> N
         assert "csrf_token" in page or path == "/events"
 
 
-def kinds_recorded() -> set[str]:
+def list_recorded_event_kinds() -> set[str]:
     """Return the kinds of events that this version records, from its source."""
     result = set()
     for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):

@@ -58,7 +58,7 @@ def test_unquoted_arguments_work_and_listed_lines_can_be_removed(app: Flask, for
     assert run(app, "list").stdout == "No entries.\n"
 
 
-def test_times_accept_units(app: Flask, formed: FakeAgent) -> None:
+def test_durations_accept_units(app: Flask, formed: FakeAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
     assert stored_settings(formed)["advanced"]["heartbeat_ms"] == 200

@@ -15,14 +15,14 @@ from flask import Flask
 from flask_hsmx_cluster import RequestRefused
 from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
 from flask_hsmx_cluster.core.web import handover, live
-from flask_hsmx_cluster.core.web.navigation import topic_url
+from flask_hsmx_cluster.core.web.navigation import build_topic_url
 from flask_hsmx_cluster.core.web.page import show_message
 from flask_hsmx_cluster.status import text as status_text
 from flask_hsmx_cluster.status import web as views
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, peer_status
+from .fake_agent import OWN_ID, PEER_ID, FakeAgent, make_peer_status
 from .scenes import SCENES, alarm, pages
 
 
@@ -31,7 +31,7 @@ def find_texts(pattern: str, page: str) -> list[str]:
 
 
 def primary_buttons(client: Any) -> list[str]:
-    """Return the filled buttons that are in view: dialogs and the form follow the last card."""
+    """Return the visible primary buttons. Dialogs and the form, which follow the last card, are left out."""
     page = client.get(PREFIX + "/").text.partition("data-inside")[0]
     return find_texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
 
@@ -81,7 +81,7 @@ def test_a_cut_sync_link_or_a_hold_suggests_reconnecting_the_cable(client: Any, 
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
     formed.role = "passive"
     formed.phase = "holding"
-    formed.peer = {**peer_status(), "role": "unknown"}
+    formed.peer = {**make_peer_status(), "role": "unknown"}
     assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
 
@@ -90,7 +90,7 @@ def test_a_viewer_sees_no_administrator_buttons(make_app: Any, formed: FakeAgent
     assert primary_buttons(make_app(permission=lambda action: action == "view").test_client()) == ["Show the events"]
 
 
-def test_the_takeover_time_is_shown_in_the_readers_zone_with_its_reason(client: Any, agent: FakeAgent) -> None:
+def test_takeover_time_is_shown_in_the_users_time_zone_with_its_reason(client: Any, agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     (since,) = find_texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
@@ -110,7 +110,7 @@ def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(formed: FakeAgen
     on_a = formed.verb_status()
     on_b = on_a | {
         "node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
-        "peer": peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
+        "peer": make_peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
         "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]],
     }
     assert (draw_diagram(on_a)["here"]["side"], draw_diagram(on_b)["here"]["side"]) == ("left", "right")
@@ -141,12 +141,12 @@ def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, for
     ]
 
 
-def test_every_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
+def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
         for topic in {*TOPICS, topic_of("of_a_later_version")}:
             assert status_text.describe_step(topic, status)
-            assert topic_url(topic, status).startswith(PREFIX)
+            assert build_topic_url(topic, status).startswith(PREFIX)
 
 
 def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, formed: FakeAgent) -> None:
@@ -187,8 +187,8 @@ def test_an_unchanged_poll_returns_204_without_asking_the_agent(
     assert set(client.get(f"{PREFIX}/status.json?seen={version}&figures=").json["parts"]) == set(views.MEASURED_PARTS)
 
 
-def test_a_poll_returns_the_changed_parts(client: Any, formed: FakeAgent) -> None:
-    version = live.version(formed.verb_status())
+def test_a_status_poll_returns_the_changed_parts(client: Any, formed: FakeAgent) -> None:
+    version = live.hash_status(formed.verb_status())
     formed.verb_failover()
     answer = client.get(f"{PREFIX}/status.json?seen={version}", headers={"Accept-Encoding": "gzip"})
     news = json.loads(gzip.decompress(answer.data))
@@ -197,7 +197,7 @@ def test_a_poll_returns_the_changed_parts(client: Any, formed: FakeAgent) -> Non
     assert "gateway-b is active" in news["parts"]["headline"]
 
 
-def test_a_poll_reports_an_absent_agent(client: Any) -> None:
+def test_a_status_poll_reports_an_absent_agent(client: Any) -> None:
     assert "not running" in client.get(PREFIX + "/status.json?seen=1").json["parts"]["headline"]
     assert client.get(PREFIX + "/status.json?seen=absent").status_code == 204
 
@@ -210,18 +210,18 @@ def test_text_around_a_live_duration_is_escaped() -> None:
 # ---- a failover through the virtual IP ----
 
 
-def test_maintenance_is_still_begun_after_the_role_has_moved(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_request_still_applies_after_the_role_has_moved(client: Any, formed: FakeAgent) -> None:
     client.post(PREFIX + "/failover", data={"active": OWN_ID})
     client.post(PREFIX + "/maintenance", data={"active": OWN_ID, "on": "1", "duration_s": "3600"})
     assert formed.verb_status()["node"]["maintenance_left_s"] is not None
 
 
-def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
+def test_a_repeated_failover_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
     for _ in range(2):
         answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})
     assert formed.role == "passive"
     assert [verb for verb, _ in formed.calls].count("failover") == 1
-    stranger = client.application.test_client()  # it has no session, and so no flashed message
+    stranger = client.application.test_client()  # this client has no session, and so no flashed message
     assert find_texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
 
 
@@ -229,7 +229,7 @@ def test_a_repeated_request_does_not_fail_back(client: Any, formed: FakeAgent) -
 def test_without_javascript_the_response_is_sent_before_the_failover(
     client: Any, formed: FakeAgent, monkeypatch: Any, refused: bool
 ) -> None:
-    monkeypatch.setattr(handover, "HEAD_START_S", 0)
+    monkeypatch.setattr(handover, "ACTION_DELAY_S", 0)
     formed.refusals = {"failover": RequestRefused("No.")} if refused else {}
     answer = client.post(PREFIX + "/failover", data={"active": OWN_ID}, base_url="http://10.0.0.100", buffered=False)
     body = next(chunks := iter(answer.response))
@@ -238,20 +238,22 @@ def test_without_javascript_the_response_is_sent_before_the_failover(
     assert formed.role == "active"
     assert not list(chunks)
     answer.close()
-    (said,) = find_texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
-    assert said.startswith("! gateway-a is still active" if refused else "✓ gateway-b is active now.")
+    (message,) = find_texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
+    assert message.startswith("! gateway-a is still active" if refused else "✓ gateway-b is active now.")
 
 
 # ---- what is said once, and truly ----
 
 
 @pytest.mark.parametrize(("severity", "lamp"), [(None, "ok"), ("warning", "warn"), ("critical", "bad")])
-def test_the_lamp_shows_the_worst_alarm(client: Any, formed: FakeAgent, severity: str | None, lamp: str) -> None:
+def test_status_indicator_shows_the_worst_alarm(
+    client: Any, formed: FakeAgent, severity: str | None, lamp: str
+) -> None:
     formed.alarms = [alarm("disk", severity, "It is full.", "")] if severity else []
     assert f"hsmx-lamp hsmx-{lamp}" in client.get(PREFIX + "/").text
 
 
-def test_alarms_stand_between_the_headline_and_the_buttons(client: Any, formed: FakeAgent) -> None:
+def test_alarms_are_shown_between_the_headline_and_the_buttons(client: Any, formed: FakeAgent) -> None:
     assert re.findall(r'data-part="(\w+)"', client.get(PREFIX + "/").text)[:2] == ["headline", "alarms"]
 
 
@@ -263,11 +265,11 @@ def test_alarms_stand_between_the_headline_and_the_buttons(client: Any, formed: 
         ("Health", "B is not healthy.", ("", "Health", " – B is not healthy.")),
     ],
 )
-def test_a_proof_names_its_subject_once(subject: str, text: str, line: tuple[str, str, str]) -> None:
+def test_a_readiness_proof_names_its_subject_once(subject: str, text: str, line: tuple[str, str, str]) -> None:
     assert status_text.split_proof_text({"subject": subject, "text": text}) == line
 
 
-def test_the_plan_of_a_failover_names_what_guests_wait_for(formed: FakeAgent) -> None:
+def test_failover_plan_lists_the_interruptions_for_guests(formed: FakeAgent) -> None:
     status = formed.verb_status()
     bare = " ".join(status_text.plan_failover(status))
     full = " ".join(status_text.plan_failover(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))

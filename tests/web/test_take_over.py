@@ -16,8 +16,8 @@ PAGE = PREFIX + "/take-over"
 
 
 @pytest.fixture
-def holding(formed: FakeAgent) -> FakeAgent:
-    """Gateway A hears nothing of gateway B, whose address answers."""
+def waiting_for_peer(formed: FakeAgent) -> FakeAgent:
+    """Gateway A gets no heartbeats from gateway B, but B's address still answers."""
     assert formed.peer is not None
     formed.role = "passive"
     formed.phase = "holding"
@@ -33,7 +33,9 @@ def test_no_takeover_is_offered_unless_the_gateway_waits_for_its_peer(client: An
     assert not formed.taken_over_by
 
 
-def test_the_takeover_form_warns_and_requires_a_name_and_a_confirmation(client: Any, holding: FakeAgent) -> None:
+def test_the_takeover_form_warns_and_requires_a_name_and_a_confirmation(
+    client: Any, waiting_for_peer: FakeAgent
+) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
     assert "both answer on the same address" in page
@@ -47,33 +49,33 @@ def test_the_takeover_form_warns_and_requires_a_name_and_a_confirmation(client: 
         answer = client.post(PAGE, data=typed)
         assert answer.status_code == 422
         assert expected in unescape(answer.text)
-        assert not holding.taken_over_by
+        assert not waiting_for_peer.taken_over_by
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303
-    assert holding.taken_over_by == "Ada"
+    assert waiting_for_peer.taken_over_by == "Ada"
 
 
-def test_the_command_requires_the_peers_name_as_confirmation(app: Flask, holding: FakeAgent) -> None:
+def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, waiting_for_peer: FakeAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
     assert refused.exit_code == 1
     assert "nothing was done" in refused.output
-    assert not holding.taken_over_by
+    assert not waiting_for_peer.taken_over_by
     assert "both answer on the same address" in refused.output
     done = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-b\n")
     assert done.exit_code == 0, done.output
-    assert holding.taken_over_by == "Ada", done.output
+    assert waiting_for_peer.taken_over_by == "Ada", done.output
 
 
-def test_the_command_refuses_if_the_gateway_is_not_waiting(app: Flask, formed: FakeAgent) -> None:
+def test_takeover_command_refuses_if_the_gateway_is_not_waiting(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "take-over", "--yes")
     assert result.exit_code == 1
     assert "does not wait" in result.stderr
 
 
 def test_a_user_without_a_name_is_recorded_by_uid(
-    app: Flask, holding: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    app: Flask, waiting_for_peer: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("os.getuid", lambda: 4_000_000)
     assert run(app, "take-over", "--yes").exit_code == 0
-    assert holding.taken_over_by == "uid 4000000"
+    assert waiting_for_peer.taken_over_by == "uid 4000000"

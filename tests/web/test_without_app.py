@@ -32,7 +32,7 @@ from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
 from .fake_agent import FakeAgent
 
 URL = "postgresql+psycopg://hsmx:password-in-url@/hsmx"
-# The tests' process has threads, which ``flask cluster agent`` has not.
+# The test process has threads; the real ``flask cluster agent`` has none.
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork.*:DeprecationWarning")
 
 
@@ -84,7 +84,7 @@ def start(
     return start
 
 
-def test_the_agent_prefers_the_app_and_inherits_its_variables(start: Any, make_app: Any) -> None:
+def test_agent_uses_the_apps_configuration_and_inherits_its_environment(start: Any, make_app: Any) -> None:
     def create_app() -> Flask:
         os.environ["FIRMWARE_MODE"] = "loaded"
         return make_app()
@@ -107,7 +107,7 @@ def test_the_agent_prefers_the_app_and_inherits_its_variables(start: Any, make_a
     ],
     ids=["exception", "exit", "crash", "no extension", "write"],
 )
-def test_the_agent_gets_the_last_good_configuration_and_the_cause(
+def test_agent_gets_the_last_good_configuration_and_the_error_if_the_app_fails(
     start: Any, last_good: AppConfig, create_app: Any, cause: str
 ) -> None:
     config, launch, environment = start(create_app)
@@ -117,7 +117,7 @@ def test_the_agent_gets_the_last_good_configuration_and_the_cause(
     assert environment["FIRMWARE_MODE"] == "saved"
 
 
-def test_the_agent_inherits_the_loader_of_an_app_that_hangs(
+def test_agent_inherits_the_loader_process_if_the_app_hangs(
     start: Any, last_good: AppConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent_cli, "APP_TIMEOUT_S", 0.0)
@@ -149,7 +149,7 @@ def test_failure_text_has_no_password_and_no_row_values(monkeypatch: pytest.Monk
     )
 
 
-def test_a_refused_login_names_the_step_that_allows_it() -> None:
+def test_refused_database_login_names_the_remedy() -> None:
     def create_app() -> Flask:
         raise OperationalError(None, None, Exception('FATAL:  Peer authentication failed for user "firmware"'))
 
@@ -172,7 +172,7 @@ def test_a_command_uses_the_app_if_it_loads(formed: FakeAgent, app: Flask) -> No
     assert senders == [app]
 
 
-def test_a_command_needs_only_the_socket(formed: FakeAgent, tmp_path: Path) -> None:
+def test_a_command_needs_only_the_agents_socket(formed: FakeAgent, tmp_path: Path) -> None:
     (tmp_path / LAST_GOOD).unlink()
     assert flask(broken, "status").exit_code == 0
     assert LAST_GOOD in hsmx_cluster("check").stderr
@@ -191,7 +191,7 @@ def test_unprepare_finds_the_database_without_the_app(tmp_path: Path, monkeypatc
     assert calls == [(None, URL, tmp_path / "database.json", False)]
 
 
-def test_the_check_names_the_guard_for_a_write_at_start(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_recommends_may_write_if_the_app_writes_at_startup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "STEPS", {"firmware": checks.STEPS["firmware"]})
     monkeypatch.setattr(checks, "check_packages", lambda _here: [])
     result = flask(writes, "check", "--json")

@@ -165,13 +165,13 @@ def get_login_name() -> str:
 
 
 def echo(text: str, *, err: bool = False) -> None:
-    """Print a line of untrusted text."""
+    """Print a line of untrusted text, with its control characters escaped."""
     click.echo(escape_controls(text), err=err)
 
 
 def print_json(data: object) -> None:
     for line in json.dumps(data, indent=2, ensure_ascii=False).split("\n"):
-        echo(line)  # its escapes are valid JSON, too
+        echo(line)  # the escaped control characters are still valid JSON
 
 
 def print_error(error: ClusterError) -> None:

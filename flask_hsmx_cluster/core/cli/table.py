@@ -20,7 +20,7 @@ _COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
 
 class Row(NamedTuple):
-    """A row of a table. Without a kind, it continues the row above."""
+    """A row of a terminal table. A row without a ``kind`` continues the row above."""
 
     label: str
     kind: Kind | None
@@ -28,32 +28,32 @@ class Row(NamedTuple):
 
 
 def print_table(rows: Sequence[Row]) -> None:
-    """Print labels, signs and texts, each in a column."""
+    """Print rows in three columns: label, status symbol and text."""
     width = max((len(escape_controls(row.label)) for row in rows), default=0)
     for row in rows:
         print_line(row.text, row.kind, f"{escape_controls(row.label):{width}}  {'' if row.kind else '  '}")
 
 
 def print_line(text: str, kind: Kind | None = None, prefix: str = "", bold: bool = False) -> None:
-    """Print untrusted text after a prefix and the sign of its kind."""
+    """Print untrusted text after a prefix and a status symbol."""
     sign = f"{SIGNS[kind]} " if kind else ""
     indent = " " * len(prefix + sign)
-    first, *rest = _wrap(escape_controls(text), len(indent))
+    first, *rest = _wrap_text(escape_controls(text), len(indent))
     colour = _COLOURS.get(kind or "")
-    text_colour = None if kind == "ok" else colour  # only trouble stands out
-    click.echo(prefix + _style(sign, colour, bold) + _style(first, text_colour, bold))
+    text_colour = None if kind == "ok" else colour  # only warnings and errors are highlighted
+    click.echo(prefix + _style_text(sign, colour, bold) + _style_text(first, text_colour, bold))
     for line in rest:
-        click.echo(indent + _style(line, text_colour, bold))
+        click.echo(indent + _style_text(line, text_colour, bold))
 
 
-def _wrap(text: str, indent: int) -> list[str]:
+def _wrap_text(text: str, indent: int) -> list[str]:
     if not sys.stdout.isatty():
         return [text]
     width = max(MIN_WIDTH, shutil.get_terminal_size().columns - indent)
     return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False) or [""]
 
 
-def _style(text: str, colour: str | None, bold: bool) -> str:
+def _style_text(text: str, colour: str | None, bold: bool) -> str:
     """Return styled text. Click removes the codes again unless it writes to a terminal."""
     unwanted = os.environ.get("NO_COLOR") or os.environ.get("TERM") == "dumb"
     return text if unwanted or not text or not (colour or bold) else click.style(text, fg=colour, bold=bold or None)

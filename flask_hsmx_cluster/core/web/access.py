@@ -28,7 +28,7 @@ def needs(action: Action) -> Callable[[View], View]:
     return declare
 
 
-def relay(name: str) -> Callable[[View], View]:
+def peer_endpoint(name: str) -> Callable[[View], View]:
     """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
 
     def declare(view: View) -> View:
@@ -38,44 +38,44 @@ def relay(name: str) -> Callable[[View], View]:
     return declare
 
 
-def is_relay() -> bool:
+def is_peer_request() -> bool:
     """Return whether the request is for one of the other gateway's endpoints."""
     return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_relay")
 
 
-def monitored(may: Callable[[], bool]) -> Callable[[View], View]:
-    """Declare a view that a monitor may ask.
+def monitoring_endpoint(is_admitted: Callable[[], bool]) -> Callable[[View], View]:
+    """Declare a view as a monitoring endpoint.
 
-    :param may: whether the configuration admits the request; otherwise it needs the ``view`` permission.
+    :param is_admitted: whether the configuration admits the request; otherwise it needs the ``view`` permission.
     """
 
     def declare(view: View) -> View:
         view.hsmx_needs = "view"  # type: ignore[attr-defined]
-        view.hsmx_may = may  # type: ignore[attr-defined]
+        view.hsmx_may = is_admitted  # type: ignore[attr-defined]
         return view
 
     return declare
 
 
-def guard() -> Response | None:
+def check_access() -> Response | None:
     """Refuse the request unless the host permits it and its body is short enough."""
     endpoint = request.endpoint or ""
     view = current_app.view_functions.get(endpoint)
-    if is_relay():
+    if is_peer_request():
         return None
-    may = getattr(view, "hsmx_may", None)
-    if may is not None and may():
+    is_admitted = getattr(view, "hsmx_may", None)
+    if is_admitted is not None and is_admitted():
         return None
     action: Action = "view" if endpoint.endswith(".static") else getattr(view, "hsmx_needs", None) or "administer"
-    by_program = endpoint.rpartition(".")[2].startswith("api_")
+    is_api_request = endpoint.rpartition(".")[2].startswith("api_")
     if not state().allows(action):
-        if by_program:
+        if is_api_request:
             return json_error(
                 NotAllowed("You may not do this.", Sentence("It needs the permission %(action)s.", action=action))
             )
         abort(403)
-    if request.method == "POST" and not is_short():
-        if by_program:
+    if request.method == "POST" and not is_body_within_limit():
+        if is_api_request:
             return json_error(
                 RequestRefused(
                     "The body is too long, or its length is not stated.", "Send less, with a Content-Length."
@@ -86,7 +86,7 @@ def guard() -> Response | None:
     return None
 
 
-def is_short() -> bool:
-    """Return whether the body may be read: one without a stated length could be endless."""
+def is_body_within_limit() -> bool:
+    """Return whether the body's length is declared and within the limit. A chunked body could be endless."""
     length = request.content_length
     return length <= MAX_FORM if length is not None else "Transfer-Encoding" not in request.headers

@@ -8,24 +8,24 @@ from ..rpc.client import ControlClient
 
 
 class EventFeed:
-    """The cursor is an event's id. Ids start again after a repair, and go back when a backup is restored."""
+    """Reads new events by a cursor, which is an event id. Ids restart after a repair, and go back after a restore."""
 
     def __init__(self, client: ControlClient, page_size: int) -> None:
         self._client = client
         self._page_size = page_size
-        self._last: EventJson | None = None  # the event that the last cursor stands for
+        self._last: EventJson | None = None  # the event at the last returned cursor
 
     def read(self, after: int | None) -> tuple[list[EventJson], int]:
         """Return the events after a cursor, oldest first, and the next cursor. None starts at the newest event."""
         if after is None:
             return [], self._advance(self._client.send(ListEvents(limit=1))["events"])
         recorded_at = self._last["at"] if self._last and self._last["id"] == after else ""
-        events = self._events_from(after)
+        events = self._fetch_events_since(after)
         reused = any(event["id"] == after and recorded_at not in ("", event["at"]) for event in events)
         if events and not reused:
             unread = [event for event in events if event["id"] > after]
         else:
-            events = self._events_from(0)
+            events = self._fetch_events_since(0)
             unread = [event for event in events if event["at"] > recorded_at]
         return unread[::-1], self._advance(events)
 
@@ -33,7 +33,7 @@ class EventFeed:
         self._last = events[0] if events else None
         return events[0]["id"] if events else 0
 
-    def _events_from(self, first_id: int) -> list[EventJson]:
+    def _fetch_events_since(self, first_id: int) -> list[EventJson]:
         """Return the events with this id or a higher one, newest first."""
         events: list[EventJson] = []
         before = None

@@ -21,7 +21,7 @@ Ports = Sequence[PortJson]
 
 
 def trimmed(limit: int) -> Callable[[str | None], str]:
-    """Return a filter that strips a text and cuts it. Give more than the valid length, so that excess is refused."""
+    """Return a filter that strips and truncates input. Set the limit above the valid length, so validation fails."""
     return lambda text: (text or "").strip()[:limit]
 
 
@@ -41,7 +41,7 @@ def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Fie
 
 
 def required(message: Sentence) -> Callable[[Form, Field], None]:
-    """Return a validator that demands input. Its message is translated when it is shown, not when a form is defined."""
+    """Return a validator that requires input. Its message is translated when shown, not when the form is defined."""
 
     def validate(form: Form, field: Field) -> None:
         InputRequired(_(message))(form, field)
@@ -57,16 +57,16 @@ class _Select:
         not_offered = [] if not field.data or field.data in dict(field.choices) else [(field.data, field.data)]
         options = Markup().join(
             Markup("<option {}>{}</option>").format(
-                _attributes(value=value, selected=value == field.data),
+                _render_attributes(value=value, selected=value == field.data),
                 _(label) if isinstance(label, Sentence) else label,
             )
             for value, label in (*field.choices, *not_offered)
         )
-        select_attributes = _attributes(**{"id": field.id, "name": field.name, **attributes})
+        select_attributes = _render_attributes(**{"id": field.id, "name": field.name, **attributes})
         return Markup("<select {}>{}</select>").format(select_attributes, options)
 
 
-def _attributes(**values: Any) -> Markup:
+def _render_attributes(**values: Any) -> Markup:
     return Markup(html_params(**values))  # escaped by html_params
 
 

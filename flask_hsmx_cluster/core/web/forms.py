@@ -24,13 +24,13 @@ class BaseForm(FlaskForm):
     """Base of all forms. Hidden fields have no id, because a page has several forms."""
 
     class Meta(FlaskForm.Meta):
-        """Protects against other sites whatever the host's setting is. Never reads JSON: the fields expect strings."""
+        """Enables CSRF protection whatever the host's setting is. Ignores JSON bodies: the fields expect strings."""
 
         @property
         def csrf(self) -> bool:
             if current_app.testing and not needs_token():
                 return False
-            if not self.csrf_secret:  # no ClusterError: its page has forms, too
+            if not self.csrf_secret:  # not a ClusterError: the error page has forms too, and would fail again
                 abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
             # Pages always carry a token: behind a proxy that rewrites Host, their own posts look cross-site.
             return request.method != "POST" or needs_token()
@@ -40,7 +40,7 @@ class BaseForm(FlaskForm):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        # Templates know it by this name, whatever the host's WTF_CSRF_FIELD_NAME is.
+        # Templates use the CSRF field by this name, whatever the host's WTF_CSRF_FIELD_NAME is.
         self.csrf_token = self[self.meta.csrf_field_name] if self.meta.csrf else ""
         for field in self:
             if isinstance(field, HiddenField):
@@ -63,20 +63,20 @@ class ClusterForm(BaseForm):
         """Show findings beside the fields that they are about. Return True if one of them is blocking."""
         blocking = False
         for finding in findings:
-            field = self._field(finding.field.split("."))
+            field = self._find_field(finding.field.split("."))
             known = self.findings.setdefault(field.name if field is not None else "", [])
             if finding not in known:
                 known.append(finding)
             blocking = blocking or finding.blocking
         return blocking
 
-    def _field(self, path: list[str]) -> Field | None:
+    def _find_field(self, path: list[str]) -> Field | None:
         """Return the field that a finding's path names. A finding without a field is shown above the form."""
         return None
 
 
 class ActionForm(BaseForm):
-    """A button."""
+    """A form with only a submit button."""
 
 
 class FailoverForm(BaseForm):
@@ -105,7 +105,7 @@ class MaintenanceForm(FailoverForm):
 
 
 class ReplaceForm(BaseForm):
-    """Forget the other gateway."""
+    """Remove the other gateway from the cluster, so that a replacement can join."""
 
     sure = BooleanField(validators=[required(Sentence("Tick this if the other gateway will not come back."))])
 

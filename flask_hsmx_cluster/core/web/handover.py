@@ -20,25 +20,25 @@ from ..health.text import active_gateway
 from ..i18n.formats import strip_prefix_length
 from ..node.api import MAX_REFUSAL, GetStatus, RecordRefusal
 from .page import PageResponse, page, send, show_message
-from .reached_address import connected_addresses
+from .reached_address import list_connected_addresses
 
 log = logging.getLogger(__name__)
 
 #: Time for an answer to reach the caller before the address moves, s.
-HEAD_START_S = 0.5
-#: When the waiting page goes on, s.
+ACTION_DELAY_S = 0.5
+#: Delay before the waiting page loads the next page, s.
 NEXT_PAGE_DELAY_S = 4
 _ADDRESS_SOURCES: list[Callable[[Status], Iterable[str]]] = []
 
 
 def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
-    """Have a function list addresses that move with the role, besides the virtual IPs."""
+    """Register a function that lists addresses that move with the role, besides the virtual IPs."""
     if source not in _ADDRESS_SOURCES:
         _ADDRESS_SOURCES.append(source)
 
 
 def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
-    """Carry out an action, and lead to its confirmation.
+    """Run an action that may move the active role, and lead the browser to its confirmation.
 
     :param action: calls the agent, and returns the confirmation.
     :param next_view: the endpoint of the next page.
@@ -57,15 +57,17 @@ def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bo
         ):
             return redirect(next_page, 303)
         will_move = status["readiness"]["ready"] or "force" in request.form
-        if "watched" not in request.form and will_move and moves_with_role(status, connected_addresses()):
+        if "watched" not in request.form and will_move and moves_with_role(status, list_connected_addresses()):
             refresh = {"Refresh": f"{NEXT_PAGE_DELAY_S}; url={next_page}"}
-            return act_after(Response(page("handover", status=status, next_page=next_page), headers=refresh), action)
+            return respond_then_run(
+                Response(page("handover", status=status, next_page=next_page), headers=refresh), action
+            )
     show_message(action())
     return redirect(next_page, 303)
 
 
 def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
-    """Return whether this gateway loses one of these addresses with its role."""
+    """Return whether this gateway loses one of these addresses when it becomes passive."""
     if status["node"]["role"] != "active" or not addresses:
         return False
     moving = [vip["address"] for vip in status["virtual_ips"]]
@@ -74,13 +76,13 @@ def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
     return any(strip_prefix_length(address) in addresses for address in moving)
 
 
-def act_after(response: Response, action: Callable[[], object]) -> Response:
-    """Return a response with the status 202 that carries out an action once it is sent. A refusal becomes an event."""
+def respond_then_run(response: Response, action: Callable[[], object]) -> Response:
+    """Return a 202 response, and run the action after it is sent. If the agent refuses, an event is recorded."""
     body = response.get_data()
 
     def send_then_act() -> Iterator[bytes]:
         yield body
-        time.sleep(HEAD_START_S)
+        time.sleep(ACTION_DELAY_S)
         try:
             action()
         except ClusterError as error:

@@ -23,7 +23,7 @@ OPTIONAL_NAMES = frozenset(
 
 def register(app: Flask) -> None:
     """Prepare an app for :func:`render_page`."""
-    before_render_template.connect(_add_page_names, app)
+    before_render_template.connect(_add_page_variables, app)
 
 
 def render_page(template: str, /, **names: Any) -> str:
@@ -31,24 +31,24 @@ def render_page(template: str, /, **names: Any) -> str:
     return render_template(f"hsmx_cluster/{template}.html", hsmx_names=names)
 
 
-def _add_page_names(app: Flask, context: dict[str, Any], **_extra: Any) -> None:
-    """Add the page's names after the host's context processors have run, and keep the values that they hide."""
+def _add_page_variables(app: Flask, context: dict[str, Any], **_extra: Any) -> None:
+    """Add the page's variables after the host's context processors have run, and save the values that they shadow."""
     names = context.get("hsmx_names", {})
     host_names = ChainMap(context, app.jinja_env.globals)
     hidden = {name: host_names[name] for name in names if name in host_names}
-    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_isolate)
+    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_isolate_page_blocks)
 
 
 @pass_context
-def _isolate(context: Context) -> Callable[..., TemplateReference]:
-    """Return a function that gives the page's blocks with the page's names. Call this before the layout runs."""
-    page_names = _without_optional(context.get_all()) | context["hsmx_names"] | context.vars
+def _isolate_page_blocks(context: Context) -> Callable[..., TemplateReference]:
+    """Return a function that gives the page's blocks, bound to the page's variables. Call it before the layout runs."""
+    page_names = _drop_optional_names(context.get_all()) | context["hsmx_names"] | context.vars
     context.vars.update(context["hsmx_hidden"])
 
     @pass_context
     def blocks(layout: Context) -> TemplateReference:
         # A host's own version of a page may use the layout's macros.
-        names = _without_optional(layout.get_all()) | page_names
+        names = _drop_optional_names(layout.get_all()) | page_names
         isolated = layout.environment.get_template(str(layout.name)).new_context(names, shared=True)
         isolated.blocks.update(layout.blocks)
         return TemplateReference(isolated)
@@ -56,5 +56,5 @@ def _isolate(context: Context) -> Callable[..., TemplateReference]:
     return blocks
 
 
-def _without_optional(names: dict[str, Any]) -> dict[str, Any]:
+def _drop_optional_names(names: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in names.items() if name not in OPTIONAL_NAMES}

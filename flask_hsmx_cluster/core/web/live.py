@@ -14,29 +14,29 @@ _MEASUREMENT_SUFFIXES = ("_s", "_ms", "_us", "_bytes", "_at", "_lsn", "_percent"
 _COUNTER_KEYS = {"jobs", "counters", "entries", "last", "number"}
 
 
-def version(status: Status) -> str:
-    """Return a short text that changes when anything but a measurement changes in the status."""
-    return hashlib.blake2s(repr(_without_measurements(status)).encode(), digest_size=4).hexdigest()
+def hash_status(status: Status) -> str:
+    """Return a short hash of the status that ignores measurements."""
+    return hashlib.blake2s(repr(_strip_measurements(status)).encode(), digest_size=4).hexdigest()
 
 
-def _without_measurements(value: object) -> object:
+def _strip_measurements(value: object) -> object:
     if isinstance(value, dict):
         return [
             (
                 key,
                 item is None
                 if key.endswith(_MEASUREMENT_SUFFIXES) or key in _COUNTER_KEYS
-                else _without_measurements(item),
+                else _strip_measurements(item),
             )
             for key, item in value.items()
         ]
     if isinstance(value, list):
-        return [_without_measurements(item) for item in value]
+        return [_strip_measurements(item) for item in value]
     return None if isinstance(value, float) else value
 
 
 def ticking(text: str, seconds: float | None, down: bool = False) -> Markup:
-    """Return a translated text in which the duration of these seconds counts up, or down, in the browser."""
+    """Mark up the duration in a translated text, so that the browser counts it up or down."""
     duration = escape(format_duration(seconds))
     before, match, after = escape(text).partition(duration)
     if seconds is None or not match:

@@ -13,7 +13,7 @@ _MASKS: defaultdict[str, list[Callable[[Any], Any]]] = defaultdict(list)
 
 
 def add_mask(request_type: type[ControlRequest[Reply]], mask: Callable[[Reply], Reply]) -> None:
-    """Have a function mask each reply to a request. Several features may mask the same reply."""
+    """Register a function that hides the secrets in a request's replies. Several features may mask the same reply."""
     if mask not in _MASKS[request_type.wire_name]:
         _MASKS[request_type.wire_name].append(mask)
 

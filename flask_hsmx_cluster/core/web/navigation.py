@@ -63,27 +63,27 @@ def add_menu_entry(entry: MenuEntry) -> None:
 
 
 def add_topic_query(topic: Topic, function: TopicQuery) -> None:
-    """Have a function derive the arguments of a topic's page from the status."""
+    """Register a function that derives the URL arguments of an alarm topic's page from the status."""
     _TOPIC_QUERIES[topic.name] = function
 
 
-def topic_url(name: str, status: Status) -> str:
+def build_topic_url(name: str, status: Status) -> str:
     """Return the address of the page for an alarm's topic or a next step."""
     topic = TOPICS[name]
-    return _url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
+    return _build_url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
 
 
 def build_menu(status: Status | None) -> list[list[Link]]:
-    """Return the row of sections and, if the open section has several pages, the row of these."""
+    """Return the menu's two rows: the sections, and the pages of the open section if it has several."""
     sections: dict[MenuSection, list[Link]] = {}
     claimed_url = None
     for _place, entry in sorted(_ENTRIES.items()):
-        url = _url(entry.view, entry.query)
+        url = _build_url(entry.view, entry.query)
         if entry.is_offered(status) or _is_below(url):
             sections.setdefault(entry.section, []).append(Link(_(entry.title), url))
         if entry.is_open():
             claimed_url = url
-    open_url = claimed_url or _closest_url([link.url for links in sections.values() for link in links])
+    open_url = claimed_url or _find_current_entry_url([link.url for links in sections.values() for link in links])
 
     rows: list[list[Link]] = [[]]
     for section, links in sections.items():
@@ -96,13 +96,13 @@ def build_menu(status: Status | None) -> list[list[Link]]:
     return rows
 
 
-def _url(view: str, query: Mapping[str, str | None]) -> str:
+def _build_url(view: str, query: Mapping[str, str | None]) -> str:
     arguments: dict[str, Any] = dict(query)
     return url_for(f".{view}", **arguments)
 
 
-def _closest_url(urls: list[str]) -> str:
-    """Return the entry that the request belongs to. A page without an entry, such as a failover, is part of Status."""
+def _find_current_entry_url(urls: list[str]) -> str:
+    """Return the URL of the menu entry for this request. A page without an entry belongs to the status page."""
     return max(filter(_is_below, urls), key=len, default=url_for(".index"))
 
 

@@ -18,7 +18,7 @@ from .layout import render_page
 from .masks import apply_masks, has_mask
 from .navigation import build_menu
 from .state import state
-from .status_parts import status_context
+from .status_parts import build_status_context
 
 #: Category of the extension's flashed confirmations. Other severities append their name: ``hsmx-cluster-bad``.
 FLASH = "hsmx-cluster"
@@ -70,9 +70,13 @@ def require_valid_form(form: forms.BaseForm) -> None:
 def page(template: str, /, **context: Any) -> str:
     """Render a template with the context that all pages have."""
     if context.setdefault("status", None):
-        context = {**status_context(context["status"]), "hsmx_version": live.version(context["status"]), **context}
+        context = {
+            **build_status_context(context["status"]),
+            "hsmx_version": live.hash_status(context["status"]),
+            **context,
+        }
     context.setdefault("may", may_administer())
-    context.setdefault("actions", _action_forms())
+    context.setdefault("actions", _build_action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
     context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
     context["hsmx_navigation"] = build_menu(context["status"])
@@ -81,7 +85,7 @@ def page(template: str, /, **context: Any) -> str:
 
 
 def _confirm_lost_handover() -> list[tuple[str, str]]:
-    """Return the confirmation of a handover whose own answer was lost; see :mod:`.handover`."""
+    """Return the success message of a failover whose HTTP response was lost; see :mod:`.handover`."""
     if not (formerly_active := request.args.get("moved_from")):
         return []
     try:
@@ -109,7 +113,7 @@ def ports() -> list[PortJson]:
     return send(ListPorts())["ports"]
 
 
-def _action_forms() -> dict[str, forms.BaseForm]:
+def _build_action_forms() -> dict[str, forms.BaseForm]:
     """Return the small forms behind the buttons."""
     return {
         "plain": forms.ActionForm(formdata=None),
@@ -136,7 +140,7 @@ def wants_json() -> bool:
 
 
 def show_error(error: ClusterError) -> PageResponse:
-    """Show what the agent refused, or that it does not run."""
+    """Show an error page for a refused request, or for an agent that is not running."""
     if wants_json():
         return json_error(error)
     findings = error.findings if isinstance(error, ChecksFailed) else []

@@ -19,28 +19,28 @@ _ESTABLISHED = "01"
 
 def reached_addresses() -> list[Address]:
     """Return the addresses that the request was sent to, by its Host header and by its socket."""
-    return [address for address in (_host_address(), _socket_address()) if address]
+    return [address for address in (_parse_host_header(), _get_socket_address()) if address]
 
 
-def connected_addresses() -> set[str]:
-    """Return the addresses that the caller needs for its answer, also if it uses a name and a proxy is in front.
+def list_connected_addresses() -> set[str]:
+    """Return the local addresses that the client is connected to, even if it uses a hostname and a proxy.
 
-    The kernel then knows to which addresses the caller is connected. Its list may be long, so don't ask for each page.
+    Behind a proxy, they come from the kernel's connection table. That table may be long: don't read it for each page.
     """
     addresses = reached_addresses()
-    if _host_address() is None and (caller := _caller_address()):
+    if _parse_host_header() is None and (caller := _get_client_address()):
         addresses += [local for local, remote in _list_connections() if remote == caller]
     return {str(address) for address in addresses if not address.is_loopback}
 
 
-def _host_address() -> Address | None:
+def _parse_host_header() -> Address | None:
     host = request.host
     if host.startswith("["):
         return parse_address(host[1:].partition("]")[0])
     return parse_address(host.partition(":")[0])
 
 
-def _socket_address() -> Address | None:
+def _get_socket_address() -> Address | None:
     connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
     try:
         return parse_address(connection.getsockname()[0]) if connection is not None else None
@@ -48,7 +48,7 @@ def _socket_address() -> Address | None:
         return None
 
 
-def _caller_address() -> Address | None:
+def _get_client_address() -> Address | None:
     """Return the client's address, from the proxy's header if the app has no ``ProxyFix``."""
     addresses = map(parse_address, (request.remote_addr or "", *reversed(request.access_route)))
     return next((address for address in addresses if address and not address.is_loopback), None)
@@ -61,22 +61,22 @@ def _list_connections() -> Iterator[tuple[Address, Address]]:
             for line in lines:
                 _number, local, remote, state, *_rest = line.split()
                 if state == _ESTABLISHED:
-                    yield _decode(local), _decode(remote)
+                    yield _decode_endpoint(local), _decode_endpoint(remote)
 
 
-def _decode(endpoint: str) -> Address:
+def _decode_endpoint(endpoint: str) -> Address:
     """Return the address of an endpoint, which the kernel prints as 32-bit words in the machine's byte order."""
     packed = bytes.fromhex(endpoint.partition(":")[0])
-    return _unmap(ip_address(b"".join(struct.pack("=I", *word) for word in struct.iter_unpack(">I", packed))))
+    return _unmap_ipv4(ip_address(b"".join(struct.pack("=I", *word) for word in struct.iter_unpack(">I", packed))))
 
 
 def parse_address(text: str) -> Address | None:
-    """Return an address; None if the text is none."""
+    """Parse an IP address; return None if the text is invalid."""
     try:
-        return _unmap(ip_address(text))
+        return _unmap_ipv4(ip_address(text))
     except ValueError:
         return None
 
 
-def _unmap(address: Address) -> Address:
+def _unmap_ipv4(address: Address) -> Address:
     return getattr(address, "ipv4_mapped", None) or address

@@ -14,16 +14,16 @@ _WebRequest = TypeVar("_WebRequest", bound=WebRequest[Any])
 Normaliser = Callable[[Any], object]
 Validator = Callable[[Any], list[str]]
 
-#: By the name of an argument.
+#: The registered functions, by argument name.
 NORMALISERS: dict[str, list[Normaliser]] = {}
 VALIDATORS: dict[str, Validator] = {}
-#: By the name of a request. Each takes the request's arguments.
+#: The registered functions, by request name. Each takes the request's arguments.
 DISCONNECT_CHECKS: dict[str, Callable[[Json, Collection[str]], bool]] = {}
 WEB_HANDLERS: dict[str, Callable[[Json], Any]] = {}
 
 
 def normalises(*arguments: str) -> Callable[[Normaliser], Normaliser]:
-    """Decorator: this function takes an argument as a person typed it, and returns it in its strict form.
+    """Register a function that converts a REST argument from free-form input to its canonical form.
 
     The value may be any JSON. One of the wrong shape is returned as it is, and refused later.
     """
@@ -37,7 +37,7 @@ def normalises(*arguments: str) -> Callable[[Normaliser], Normaliser]:
 
 
 def validates(argument: str) -> Callable[[Validator], Validator]:
-    """Decorator: this function checks an object's content. It removes the keys to ignore, and returns their paths."""
+    """Register a function that validates a JSON argument, removes the keys to ignore, and returns their paths."""
 
     def register(function: Validator) -> Validator:
         VALIDATORS[argument] = function
@@ -47,7 +47,7 @@ def validates(argument: str) -> Callable[[Validator], Validator]:
 
 
 def may_disconnect(request: type[_Request]) -> Callable[[Callable[[_Request, Collection[str]], bool]], None]:
-    """Decorator: this function says whether a request takes away one of the addresses that its caller uses.
+    """Register a function that says whether a request removes an address that its client is connected to.
 
     The reply to such a request could never arrive. So it is answered with 202 first, and carried out afterwards.
     """
@@ -57,7 +57,7 @@ def may_disconnect(request: type[_Request]) -> Callable[[Callable[[_Request, Col
             try:
                 parsed = request.from_json(arguments)
             except RequestRefused:
-                return False  # the agent's refusal is the reply
+                return False  # the agent will refuse the request, and the client gets that error
             return check(parsed, addresses)
 
         DISCONNECT_CHECKS[request.wire_name] = check_if_valid
@@ -66,7 +66,7 @@ def may_disconnect(request: type[_Request]) -> Callable[[Callable[[_Request, Col
 
 
 def serves(request: type[_WebRequest]) -> Callable[[Callable[[_WebRequest], object]], None]:
-    """Decorator: this function answers a POST request that the agent does not know."""
+    """Register a function that handles a POST request in the web app instead of the agent."""
 
     def register(handler: Callable[[_WebRequest], object]) -> None:
         WEB_HANDLERS[request.wire_name] = lambda arguments: handler(request.from_json(arguments))

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 #: The permission that a request needs.
 Action = Literal["view", "administer"]
-#: The host's decision whether the present user may. Only ``True`` lets somebody in.
+#: The host's permission check for the current user. Only ``True`` grants access.
 Permission = Callable[[Action], bool]
 #: Returns the name of the present request's user; None or empty if there is none.
 UserName = Callable[[], str | None]
@@ -47,7 +47,7 @@ class AppConfig(Protocol):
 
 @dataclass(frozen=True)
 class AppState:
-    """The present user, and the connection to the agent.
+    """The extension's state for one Flask app: configuration, current user and connection to the agent.
 
     :param parts: what the features need of the app. ``init_app`` builds one object of each type.
     """
@@ -61,7 +61,7 @@ class AppState:
     agent_config: Callable[[], AgentConfig]
 
     def part(self, part_type: type[Part]) -> Part:
-        """Return a feature's part of the app."""
+        """Return the object of this type that ``init_app`` built for a feature."""
         return next(part for part in self.parts if isinstance(part, part_type))
 
     def user_name(self) -> str:
@@ -71,16 +71,16 @@ class AppState:
         try:
             name = self.user()
             return "" if name is None else user.cleaned(str(name))
-        except Exception:  # a failover must not depend on it
+        except Exception:  # a failing user callable must not block a failover
             log.exception("The host's user callable has failed")
             return ""
 
     def allows(self, action: Action) -> bool:
-        """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
+        """Return whether the current user has this permission. The host's callable must return exactly ``True``."""
         return self.permission is None or self.permission(action) is True
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
-        """Send a request to the agent in the present user's name, then send its signal."""
+        """Send a request to the agent on behalf of the current user, then emit the matching Flask signal."""
         return unchecked_reply(request, self.call(request.wire_name, **request.to_json()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
@@ -94,7 +94,9 @@ class AppState:
             fields = {**arguments, **result}
             try:
                 signal.send(app, **{name: fields.get(name) for name in names})
-            except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
+            except (
+                Exception
+            ):  # the request has succeeded, and its result, such as a pairing code, must reach the caller
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from ..health.status import Status
 
 StatusContext = Callable[[Status], Mapping[str, object]]
-#: The templates in ``parts/`` that an open page keeps current.
+#: The templates in ``parts/`` that an open page refreshes by polling.
 PARTS: set[str] = set()
 #: The parts with measurements. A page fetches them now and then, even if nothing else has changed.
 MEASURED_PARTS: set[str] = set()
@@ -15,18 +15,18 @@ _CONTEXTS: list[StatusContext] = []
 
 
 def add_status_context(function: StatusContext) -> None:
-    """Have a function add names to the context of every template that has a status."""
+    """Register a function that adds variables to the context of every template that has a status."""
     if function not in _CONTEXTS:
         _CONTEXTS.append(function)
 
 
 def add_status_parts(*names: str, measured: bool = False) -> None:
-    """Have an open status page keep these parts current."""
+    """Register templates that an open status page refreshes by polling."""
     PARTS.update(names)
     if measured:
         MEASURED_PARTS.update(names)
 
 
-def status_context(status: Status) -> dict[str, object]:
+def build_status_context(status: Status) -> dict[str, object]:
     """Return the template context of the parts that show the status."""
     return {name: value for function in _CONTEXTS for name, value in function(status).items()}

@@ -8,7 +8,7 @@ from flask_hsmx_cluster.core.health.alarms import OUTLIVE_DELAY_S, CauseFilter
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.node import peer_maintenance
 from flask_hsmx_cluster.core.node import status as agent_status
-from flask_hsmx_cluster.status.alarm_causes import CAUSES, fold
+from flask_hsmx_cluster.status.alarm_causes import CAUSES, assign_root_causes
 
 RESTORED = ("database_restored", "peer_database_restored")
 WARNINGS = ("path_", "loss_", "restart", "files", "disk", "standby_", "routing_", "quarantine_", *RESTORED)
@@ -32,7 +32,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
         "services": {"guest_checks": [{"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp")]},
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
-    return {folded["key"]: folded["cause"] for folded in fold([alarm(key) for key in keys], status)}
+    return {folded["key"]: folded["cause"] for folded in assign_root_causes([alarm(key) for key in keys], status)}
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
     ],
     ids=lambda keys: keys[0],
 )
-def test_consequent_alarms_fold_under_their_root_cause_in_any_order(keys):
+def test_dependent_alarms_are_grouped_under_their_root_cause_in_any_order(keys):
     for order in itertools.permutations(keys):
         assert causes(*order) == {keys[0]: None, **dict.fromkeys(keys[1:], keys[0])}
 
@@ -66,11 +66,11 @@ def test_consequent_alarms_fold_under_their_root_cause_in_any_order(keys):
     ],
     ids=lambda keys: keys[0],
 )
-def test_independent_alarms_stay_apart(keys):
+def test_independent_alarms_are_not_grouped(keys):
     assert causes(*keys) == dict.fromkeys(keys)
 
 
-def test_every_folded_alarm_leads_to_a_visible_root_cause():
+def test_every_grouped_alarm_leads_to_a_visible_root_cause():
     keys = {key.replace("*", "x") for key in itertools.chain(CAUSES, *CAUSES.values())}
     keys |= {f"peer_{key}" for key in keys}
     for absent in (set(), {"hold", "peer", "restart"}):
@@ -116,7 +116,7 @@ def test_maintenance_is_not_the_cause_of_the_active_gateways_faults():
     ("roles", "maintenance"),
     [(("active", "unknown"), "own"), (("passive", "unknown"), "own"), (("passive", "unknown"), "peer")],
 )
-def test_maintenance_explains_nothing_unless_the_other_gateway_serves(roles, maintenance):
+def test_maintenance_is_a_root_cause_only_while_the_other_gateway_is_active(roles, maintenance):
     assert causes("peer", "database", roles=roles, maintenance=maintenance) == {"peer": None, "database": None}
 
 
@@ -124,43 +124,43 @@ def selected(cause_filter, now, *alarms):
     return [entry["key"] for entry in cause_filter.select(alarms, now)]
 
 
-def test_a_consequent_alarm_is_notified_only_if_it_outlives_its_cause():
+def test_a_dependent_alarm_is_notified_only_if_it_outlives_its_cause():
     cause_filter = CauseFilter()
     assert selected(cause_filter, 0, alarm("peer"), alarm("degraded", cause="peer")) == ["peer"]
     assert selected(cause_filter, OUTLIVE_DELAY_S - 1, alarm("degraded")) == []
     assert selected(cause_filter, OUTLIVE_DELAY_S, alarm("degraded")) == ["degraded"]
 
 
-def test_an_alarm_that_was_sent_is_not_cleared_by_being_folded():
+def test_a_notified_alarm_is_not_cleared_when_it_is_grouped_under_a_cause():
     cause_filter = CauseFilter()
     assert selected(cause_filter, 0, alarm("degraded")) == ["degraded"]
     assert selected(cause_filter, 1, alarm("peer"), alarm("degraded", cause="peer")) == ["peer", "degraded"]
 
 
-def test_planned_work_sends_no_notification():
+def test_planned_maintenance_sends_no_notification():
     assert not selected(CauseFilter(), 0, alarm("maintenance"), alarm("restart"), alarm("peer", cause="maintenance"))
 
 
 def silent_peer(world, monkeypatch):
-    """Let A hear nothing of B, and return the causes that it shows."""
+    """Stop B's heartbeats, and return the alarm causes that A shows."""
     snapshot = world.a.heartbeat.snapshot() | {"alarms": [alarm("peer")]}
     with monkeypatch.context() as patch:
         patch.setattr(world.a.heartbeat, "snapshot", lambda: snapshot)
         return {entry["key"]: entry["cause"] for entry in world.a.service.status()["alarms"]}
 
 
-def test_the_notifier_gets_the_cause_only(world, monkeypatch):
+def test_notifier_gets_only_the_root_cause_alarm(world, monkeypatch):
     snapshot = world.a.heartbeat.snapshot() | {"alarms": [alarm("peer"), alarm("degraded")]}
     monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: snapshot)
     world.b.service.maintenance(on=True)
     assert world.a.agent.status.get_summary()["alarms"] == []
     world.b.service.maintenance(on=False)
-    assert world.a.agent.status.get_summary()["alarms"] == []  # it gets a moment to return
+    assert world.a.agent.status.get_summary()["alarms"] == []  # the peer gets a grace period to return
     monkeypatch.setattr(agent_status, "boot_time_s", lambda: boot_time_s() + OUTLIVE_DELAY_S)
     assert [entry["key"] for entry in world.a.agent.status.get_summary()["alarms"]] == ["peer"]
 
 
-def test_a_silent_gateway_is_in_maintenance_until_its_time_is_over(world, monkeypatch):
+def test_an_unreachable_peer_counts_as_in_maintenance_until_that_expires(world, monkeypatch):
     monkeypatch.setattr(peer_maintenance, "boot_time_s", lambda: 0.0)
     world.b.service.maintenance(on=True, duration_s=600)
     assert silent_peer(world, monkeypatch) == {"maintenance": None, "peer": "maintenance"}
@@ -169,7 +169,7 @@ def test_a_silent_gateway_is_in_maintenance_until_its_time_is_over(world, monkey
 
 
 @pytest.mark.parametrize("end_is_lost", [False, True])
-def test_a_gateway_that_dies_after_its_maintenance_is_an_alarm(world, monkeypatch, end_is_lost):
+def test_a_gateway_that_dies_after_its_maintenance_raises_an_alarm(world, monkeypatch, end_is_lost):
     monkeypatch.setattr(peer_maintenance, "boot_time_s", lambda: 0.0)
     world.b.service.maintenance(on=True)
     world.cut = end_is_lost

@@ -32,7 +32,7 @@ def silent_peer(silent_s, *keys, quarantined=0):
         (silent_peer(REPLACE_DELAY_S) | {"node": {"role": "passive", "phase": "listening"}}, "links"),
     ],
 )
-def test_replacing_is_advised_only_for_a_long_silent_peer_without_unique_data(status, step):
+def test_replacing_the_peer_is_advised_only_for_a_long_silent_peer_without_unique_data(status, step):
     assert next_step(status) == step
 
 
@@ -43,7 +43,7 @@ def test_a_gateway_with_a_critical_fault_does_not_advise_to_replace_the_other_on
     assert next_step(silent_peer(REPLACE_DELAY_S, key)) == step
 
 
-def test_replacing_is_not_advised_during_maintenance():
+def test_replacing_the_peer_is_not_advised_during_maintenance():
     status = silent_peer(10 * REPLACE_DELAY_S)
     assert next_step(status | {"renewal": {"kind": "certificate"}}) == "certificates"
     assert next_step(status | {"peer": status["peer"] | {"maintenance": True}}) == "events"
@@ -52,7 +52,7 @@ def test_replacing_is_not_advised_during_maintenance():
 @pytest.mark.parametrize(
     ("key", "severity", "step"), [("path_backup", "warning", "links"), ("clone", "critical", "events")]
 )
-def test_an_alarm_advises_neither_a_failover_nor_leaving(key, severity, step):
+def test_neither_failover_nor_leaving_is_advised_during_an_alarm(key, severity, step):
     status = {
         "cluster": {"conflict": False},
         "node": {"role": "active", "maintenance_left_s": None},
