@@ -83,9 +83,8 @@ def _restart(within_s: int | None) -> Output:
     timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
     status = _wait_for_new_agent(requested_at, timeout_s)
     deadline = time.monotonic() + timeout_s
-    while (
-        awaits_app(status) and time.monotonic() < deadline
-    ):  # wait, so that no second restart interrupts the next command
+    # Wait, so that no second restart interrupts the next command.
+    while awaits_app(status) and time.monotonic() < deadline:
         status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
     if awaits_app(status):
         echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)

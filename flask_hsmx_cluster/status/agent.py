@@ -1,4 +1,4 @@
-"""Adds to the status which alarm follows from which, and the step that helps most."""
+"""Adds each alarm's root cause, and the advised next step, to the status."""
 
 from __future__ import annotations
 

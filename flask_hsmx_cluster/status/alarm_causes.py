@@ -1,4 +1,4 @@
-"""Which alarm follows from which. The rules read keys, roles and ports, never a text."""
+"""Finds the root cause of each alarm. The rules read keys, roles and ports, never a text."""
 
 from __future__ import annotations
 
@@ -26,9 +26,8 @@ CAUSES: Mapping[str, tuple[str, ...]] = {
     "data_behind": (*_ABSENCE, *_PEER_DATABASE_DOWN, *_PEER_NOT_APPLYING),
     "not_following": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN),
     "apply_stopped": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN, "not_following"),
-    **dict.fromkeys(
-        _SCHEMA, ("not_following", "apply_stopped")
-    ),  # schema alarms are more specific, and have the remedy
+    # These alarms name the schema difference and its remedy.
+    **dict.fromkeys(_SCHEMA, ("not_following", "apply_stopped")),
     "database": ("database_lost", "database_read_only", "database_disk", "database_restored"),
     "data_problem": ("database",),
     "database_commit_mode": (*_DATABASE_DOWN, "database_configuration", "database_disk"),

@@ -1,4 +1,4 @@
-"""Chooses the one action or page that helps most in a status."""
+"""Chooses the next step to advise to the operator: an action or a page."""
 
 from __future__ import annotations
 

@@ -92,9 +92,8 @@ def list_details(status: Status) -> list[str]:
     if status["cluster"] is None:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
-    is_alarmed = any(
-        alarm["key"] == "hold" for alarm in root_causes(status["alarms"])
-    )  # this reason only repeats the phase
+    # The alarm "hold" has the phase as its text.
+    is_alarmed = any(alarm["key"] == "hold" for alarm in root_causes(status["alarms"]))
     phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
     return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
 

@@ -1,4 +1,4 @@
-"""The states of a cluster that its pages are judged in, played by the fake agent, and the pages there are."""
+"""Cluster states that the fake agent simulates for page tests, and the list of all pages."""
 
 from __future__ import annotations
 

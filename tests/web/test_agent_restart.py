@@ -1,4 +1,4 @@
-"""``flask cluster agent restart`` ends when the agent is there to stay, even if the app loads slowly."""
+"""``flask cluster agent restart`` returns only when no further restart is pending, even if the app loads slowly."""
 
 from __future__ import annotations
 

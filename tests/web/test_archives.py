@@ -1,4 +1,4 @@
-"""The page about what was put aside: what, since when, how large, how to look into it, how to delete it."""
+"""The page about archived data: dates, sizes, commands for inspection, and deletion."""
 
 from __future__ import annotations
 

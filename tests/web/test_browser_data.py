@@ -1,4 +1,4 @@
-"""The pages about the data as they are shown: light, dark, on a phone, by keyboard, and while something goes on."""
+"""The data pages in a browser: light and dark themes, phone width, keyboard use and live progress."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many quarantined changes at once: asked first, with true progress, on the page, the command line and by REST."""
+"""Bulk actions on quarantined changes, with confirmation and progress: page, command line and REST."""
 
 from __future__ import annotations
 

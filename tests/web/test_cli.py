@@ -32,9 +32,9 @@ from .fake_agent import (
     make_follower_status,
     make_running_comparison,
 )
-from .test_settings_page import kinds_recorded
+from .test_settings_page import list_recorded_event_kinds
 
-KINDS = kinds_recorded()
+KINDS = list_recorded_event_kinds()
 
 CREATE = [
     "create",

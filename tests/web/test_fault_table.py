@@ -1,4 +1,4 @@
-"""The statuses that the lab's faults have caused, folded anew, give the page that the manual's table states."""
+"""Statuses recorded from the lab's faults produce the page texts that the manual's fault table lists."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ordinary configurations and habits of host apps: the agent starts, and the other gateway is answered."""
+"""With common host app configurations, the agent starts and the peer endpoints work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The section *Network interface*: two columns, the icon, what both kernels have; page, REST and command line."""
+"""The section *Network interface*, with a column for each gateway: page, REST and command line."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Page and prompt show what a join replaces before it does."""
+"""The join page and the join command preview the data that a join replaces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lab's web server: who sends half a request holds nobody else up for long."""
+"""The lab's web server: a client that sends half a request does not block other clients for long."""
 
 from __future__ import annotations
 

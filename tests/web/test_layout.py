@@ -1,4 +1,4 @@
-"""The host's layout and our pages keep their own names."""
+"""The host's layout and the cluster pages do not overwrite each other's template variables."""
 
 from __future__ import annotations
 

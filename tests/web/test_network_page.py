@@ -1,4 +1,4 @@
-"""The page *IP aliases and networks*, with what people and others may send to it."""
+"""The page *IP aliases and networks*, with valid, invalid and forged input."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The page *PPPoE connections* and ``flask cluster pppoe``: what they show, take and never tell."""
+"""The page *PPPoE connections* and ``flask cluster pppoe``: what they show, accept and hide."""
 
 from __future__ import annotations
 

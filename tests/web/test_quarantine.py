@@ -1,4 +1,4 @@
-"""The page Quarantine: what lies where, in words; made again with open eyes, discarded, exported."""
+"""The page *Quarantine*: changes are listed, reapplied, discarded and exported."""
 
 from __future__ import annotations
 

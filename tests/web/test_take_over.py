@@ -1,4 +1,4 @@
-"""An operator ends a hold: only where there is one, with the consequences in plain words, a name and a confirmation."""
+"""A forced takeover is offered only while the gateway waits for its peer, and needs a name and a confirmation."""
 
 from __future__ import annotations
 

@@ -94,9 +94,8 @@ class AppState:
             fields = {**arguments, **result}
             try:
                 signal.send(app, **{name: fields.get(name) for name in names})
-            except (
-                Exception
-            ):  # the request has succeeded, and its result, such as a pairing code, must reach the caller
+            except Exception:
+                # The request has succeeded, and its result, such as a pairing code, must reach the caller.
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 
