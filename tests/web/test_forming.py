@@ -11,7 +11,7 @@ from flask_hsmx_cluster import Finding, PeerUnavailable
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import CODE, OWN_ID, FakeAgent, cluster_settings
-from .test_settings_page import GOOD, messages, value
+from .test_settings_page import GOOD, find_field_messages, value
 
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
 JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
@@ -71,10 +71,10 @@ def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) ->
     answer = client.post(PREFIX + "/create", data={**NEW, "lease_s": "7"})
     assert answer.status_code == 422
     assert agent.settings is None
-    assert "02:11 answers." in messages(answer.text, "vip0-address")
+    assert "02:11 answers." in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "lease_s") == "7"
     answer = client.post(PREFIX + "/create", data={**NEW, "vip0-address": "10.0.0.100"})
-    assert "prefix length" in messages(answer.text, "vip0-address")
+    assert "prefix length" in find_field_messages(answer.text, "vip0-address")
 
 
 def test_the_check_button_creates_no_cluster(client: Any, agent: FakeAgent) -> None:
@@ -126,7 +126,7 @@ def test_the_join_form_validates_its_fields(client: Any, agent: FakeAgent, name:
     answer = client.post(PREFIX + "/join", data={**JOIN, name: text})
     assert answer.status_code == 422
     field = "backup-address" if name == "backup-port" else name
-    assert message in messages(answer.text, field)
+    assert message in find_field_messages(answer.text, field)
     assert value(answer.text, name) == text
     assert "join" not in dict(agent.calls)
 
@@ -146,7 +146,7 @@ def test_findings_of_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> 
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 422
     assert "The clocks differ by 9 s." in answer.text
-    assert "Not there." in messages(answer.text, "sync-address")
+    assert "Not there." in find_field_messages(answer.text, "sync-address")
     assert agent.settings is None
 
 

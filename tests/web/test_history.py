@@ -237,7 +237,7 @@ def test_short_durations_are_formatted_with_a_fitting_unit() -> None:
 
 def test_every_kind_of_event_has_a_title() -> None:
     features.load("titles")
-    recorded = re.compile(r'(?:record|store_event|note|DataEvent)\(\s*"(\w+)",')
+    recorded = re.compile(r'(?:record|store_event|log_event|note|DataEvent)\(\s*"(\w+)",')
     package = Path(flask_hsmx_cluster.__file__).parent
     kinds = {kind for path in package.rglob("*.py") for kind in recorded.findall(path.read_text())}
     assert {"active", "peer_lost", "clone", "left", "mended", "verify_differs", "replaced"} <= kinds

@@ -20,7 +20,7 @@ from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
-from .test_hosts import answers_the_peer
+from .test_hosts import is_peer_request_answered
 from .test_refused_write import make_passive, refused, write_through_an_engine
 
 # Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
@@ -60,8 +60,8 @@ def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) 
 
 
 def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
-    from babel.messages import Catalog
-    from babel.messages.mofile import write_mo
+    from babel.find_field_messages import Catalog
+    from babel.find_field_messages.mofile import write_mo
 
     catalog = Catalog("de")
     catalog.add("Log out", "Abmelden")
@@ -95,8 +95,8 @@ def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed
 
 
 def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
-    from babel.messages import Catalog
-    from babel.messages.mofile import write_mo
+    from babel.find_field_messages import Catalog
+    from babel.find_field_messages.mofile import write_mo
 
     text = Sentence("Not ready: %(why)s", why=Sentence("%(port)s is down", port="<lan0>"))
     formed.alarms = [{"key": "port", "severity": "warning", "text": text, "remedy": "Plug it in.", "since_s": 1}]
@@ -152,7 +152,7 @@ def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) ->
         for headers, body in (({"Authentication-Token": token}, {}), ({}, {"auth_token": token})):
             app.test_client().post(f"{PREFIX}/api/maintenance", json=wanted | body, headers=HEADERS | headers)
         assert formed.calls == 2 * [("maintenance", wanted)]
-        assert answers_the_peer(app)
+        assert is_peer_request_answered(app)
     finally:
         engine.dispose()
 
@@ -204,7 +204,7 @@ def test_pages_work_with_flask_talisman(make_host_app: Any, formed: FakeAgent) -
         ),
         TRUSTED_HOSTS=["localhost"],
     )
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert app.test_client().get(f"{PREFIX}/").status_code == 302
     page = app.test_client().get(f"https://localhost{PREFIX}/")
     (nonce,) = {re.search('nonce="(.+?)"', tag)[1] for tag in re.findall("<script .*?>", page.text)}
@@ -220,7 +220,7 @@ def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, formed: Fa
         lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]})
     )
     client = app.test_client()
-    assert all(answers_the_peer(app) for _ in range(3))
+    assert all(is_peer_request_answered(app) for _ in range(3))
     assert [client.get(f"{PREFIX}/status.json").status_code for _ in range(2)] == [200, 429]
     limiter.exempt(app.blueprints["hsmx_cluster"])  # as the manual says
     assert client.get(f"{PREFIX}/status.json").status_code == 200

@@ -25,7 +25,7 @@ from .fake_agent import CODE, FakeAgent
 from .test_access import blueprint_rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
-from .test_hosts import answers_the_peer
+from .test_hosts import is_peer_request_answered
 from .test_refused_write import write_through_an_engine
 
 READERS = {
@@ -44,7 +44,7 @@ def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent,
     app.before_request(lambda: bodies.append(READERS[how]()))
     post(app.test_client(), "maintenance", on=True, duration_s=120)
     assert formed.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     app.test_client().post(f"{PREFIX}/leave", data={"force": "y"})
     assert ("leave", {"force": True}) in formed.calls
     assert any(bodies)
@@ -52,13 +52,13 @@ def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent,
 
 def test_requests_work_if_the_host_reads_the_body_first(app: Flask, agent: FakeAgent) -> None:
     with request_started.connected_to(lambda app: request.get_data(), app):
-        assert answers_the_peer(app)
+        assert is_peer_request_answered(app)
 
 
 def test_peer_messages_are_accepted_despite_server_name_and_size_limit(make_app: Any, agent: FakeAgent) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert post(app.test_client(), "take-over", by="x" * 100).status_code == 413
 
 

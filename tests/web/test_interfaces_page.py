@@ -17,7 +17,7 @@ from flask_hsmx_cluster.errors import ChecksFailed
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, port
 from .test_cli import run
-from .test_settings_page import GOOD, messages, value
+from .test_settings_page import GOOD, find_field_messages, value
 
 MINE = "203.0.113.2/29\n2001:db8:9::2/64"
 OTHER = "203.0.113.3/29\n2001:db8:9::3/64"
@@ -165,8 +165,8 @@ def test_errors_are_shown_beside_their_fields_and_input_is_kept(
     client: Any, formed: FakeAgent, changes: dict[str, str], field: str, message: str
 ) -> None:
     answer = save(client, vip1__address="10.0.0.55/24", vip1__port="lan0", **changes)
-    assert answer.status_code == 422, messages(answer.text, field)
-    assert message in messages(answer.text, field), messages(answer.text, field)
+    assert answer.status_code == 422, find_field_messages(answer.text, field)
+    assert message in find_field_messages(answer.text, field), find_field_messages(answer.text, field)
     for name, text in form_input(**changes).items():
         if name.startswith("interfaces") and not name.endswith("apart"):
             assert value(answer.text, name).split() == text.split()
@@ -183,7 +183,7 @@ def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeA
     finding = Finding("port_missing", "gateway-b has no interface wan0.", "", f"interfaces.wan0.{PEER_ID}")
     formed.refusals["propose"] = ChecksFailed([finding])
     answer = save(client, interfaces__1__other=OTHER)
-    assert "no interface wan0" in messages(answer.text, "interfaces-1-other")
+    assert "no interface wan0" in find_field_messages(answer.text, "interfaces-1-other")
 
 
 @pytest.mark.parametrize("name", ["<script>alert(1)</script>", "../../etc/passwd", "wan0\x1b[2J", "x" * 5000, ""])

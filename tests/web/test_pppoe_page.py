@@ -14,7 +14,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
-from .test_settings_page import messages
+from .test_settings_page import find_field_messages
 
 PAGE = f"{PREFIX}/pppoe"
 ROW = {
@@ -189,7 +189,7 @@ def test_text_invalid_for_pppd_is_refused_at_its_field(
     answer = post_form(client, **{**TYPED, field: text})
     assert answer.status_code == 422
     assert saved_connections(formed) == []
-    assert "at most 200 bytes" in messages(answer.text, field)
+    assert "at most 200 bytes" in find_field_messages(answer.text, field)
     assert "cannot be read" not in answer.text
 
 

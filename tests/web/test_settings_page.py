@@ -547,6 +547,6 @@ def list_recorded_event_kinds() -> set[str]:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
                 called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "note", "DataEvent", "Notice"):
+                if called in ("record", "log_event", "note", "DataEvent", "Notice"):
                     result.add(first.value)
     return result
