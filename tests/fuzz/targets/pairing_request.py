@@ -11,7 +11,7 @@ from flask_hsmx_cluster.control import MAX_MESSAGE
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.membership import pairing
-from flask_hsmx_cluster.membership.introduction import describe_self
+from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.invitation import InvitationManager
 from tests.unit.gateways import ENDS_OF_B, settings_of_one
 from tests.unit.replication.test_forming import SCOPE
@@ -56,7 +56,7 @@ class FuzzTarget(Target):
 
     def _facts(self) -> object:
         gateway = self._system.world.b
-        return write(describe_self(gateway.agent.cluster, gateway.heartbeat, gateway.config))
+        return write(describe_this_gateway(gateway.agent.cluster, gateway.heartbeat, gateway.config))
 
     def seeds(self) -> list[bytes]:
         database = self._system.replicators["B"].told(SCOPE)
