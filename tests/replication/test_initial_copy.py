@@ -132,8 +132,8 @@ def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
         (initial_copy.InitialCopy, "suspend_indexes"),
         (initial_copy.InitialCopy, "run"),
         (initial_copy.InitialCopy, "_count"),
-        (follow, "complete_indexes"),
-        (subscriptions, "make_slots"),
+        (follow, "rebuild_suspended_indexes"),
+        (subscriptions, "create_slots"),
         (subscriptions, "advance_origin"),
     ],
 )

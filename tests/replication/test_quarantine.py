@@ -188,9 +188,9 @@ def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, mon
         "FROM generate_series(1, 60) n"
     )
     read: list[int] = []
-    to_change = quarantine_view.serialize_change
+    serialize = quarantine_view.serialize_change
     monkeypatch.setattr(
-        quarantine_view, "to_change", lambda row, *rest: (read.append(row.id), to_change(row, *rest))[1]
+        quarantine_view, "serialize_change", lambda row, *rest: (read.append(row.id), serialize(row, *rest))[1]
     )
     fetched = []
 
@@ -210,7 +210,7 @@ def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, mon
         page = quarantine_view.read_page(
             two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
-        listed_count = seen + len(page["rows"])
+        listed_count = listed_count + len(page["rows"])
         after = page["after"]
     assert listed_count == 60
     assert quarantine_view.read_page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None

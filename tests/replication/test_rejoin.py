@@ -212,9 +212,9 @@ def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, wri
 CRASHES: list[tuple[object, str]] = [
     (rejoin_module._Rejoin, "_quarantine_own_writes"),
     (rejoin_module._Rejoin, "_subscribe"),
-    (RowReplacement, "add_dirty"),
+    (RowReplacement, "add_dirty_keys"),
     (RowReplacement, "fetch"),
-    (RowReplacement, "keep_bases"),
+    (RowReplacement, "store_base_rows"),
     (RowReplacement, "apply"),
     (rejoin_module._Rejoin, "_replace"),
     (rejoin_module._Rejoin, "_resync_stream"),

@@ -327,7 +327,7 @@ class OwnerTransaction:
     def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> OwnerSession:
         """Return the owner of the table with this oid.
 
-        :param search_path: for the host's triggers, that of :func:`.search_path.search_path_of`.
+        :param search_path: for the host's triggers, that of :func:`.search_path.infer_search_path`.
         """
         if table not in self._roles:
             self._roles[table] = fetch_one(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)

@@ -13,7 +13,7 @@ from ...core.node.peer import UnreadableReply
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
 from . import peer_api, worker_api
-from .bulk import PAUSE_S, build_no_result_error
+from .bulk import BATCH_DELAY_S, build_no_result_error
 from .router import GatewayRouter
 from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
 
@@ -69,7 +69,7 @@ class ReapplyClient:
         while boot_time_s() < deadline:
             if self._router.send_to_active(request)["made"]:
                 return True
-            time.sleep(PAUSE_S)
+            time.sleep(BATCH_DELAY_S)
         return False
 
     def _reapply_row_by_row(self, transaction: int) -> ReapplyResults:
