@@ -11,9 +11,9 @@ from ..core.rpc.request import WorkerRequest
 class ArbiterStatus(TypedDict):
     required: bool
     answers: bool
-    since_s: float  #: since it began or ceased to answer
-    text: str  #: why it does not answer
-    word: str | None  #: its last verdict in the pending decision
+    since_s: float  #: the time since the arbiter became reachable or unreachable
+    text: str  #: why the arbiter does not answer
+    word: str | None  #: the arbiter's last verdict in the pending decision
 
 
 #: None without an arbiter.

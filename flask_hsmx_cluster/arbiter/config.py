@@ -14,11 +14,11 @@ MAX_ENDPOINTS = 9
 
 @dataclass(frozen=True)
 class ArbiterConfig(JsonConfig):
-    """An etcd, and how it is reached from this gateway.
+    """How this gateway connects to the etcd cluster that serves as the arbiter.
 
     :param endpoints: ``https://ADDRESS:PORT`` of its members.
     :param ca: CA certificate file, PEM.
-    :param certificate: file with this gateway's certificate, PEM; ``key``: with the key to it.
+    :param certificate: this gateway's certificate file, PEM; ``key``: its private key file.
     :param required: prefer an outage to two active gateways.
     """
 
@@ -39,7 +39,7 @@ class ArbiterConfig(JsonConfig):
 def parse_endpoint(endpoint: str) -> tuple[str, int]:
     """Return address and port of ``https://ADDRESS:PORT``.
 
-    :raises ValueError: it is something else.
+    :raises ValueError: the text has another form.
     """
     parts = urlsplit(endpoint)
     host = parts.hostname or ""

@@ -23,7 +23,7 @@ from .config import ArbiterConfig, parse_endpoint
 
 #: Timeout for each of connect, handshake and reply, per member.
 STEP_S = 0.4
-#: Longest answer, bytes.
+#: The maximum size of etcd's reply, bytes.
 MAX_ANSWER = 64 * 1024
 #: The key that the health probe reads. It need not exist.
 PROBE_KEY = "/hsmx-cluster/"
@@ -39,7 +39,7 @@ class NoAnswer(ClusterError):
 
 
 class Etcd:
-    """Holds one key under a lease for one owner. Not thread-safe."""
+    """An etcd client that holds one key under a lease for one owner. Not thread-safe."""
 
     def __init__(self, config: ArbiterConfig, step_s: float = STEP_S) -> None:
         self._config = config
@@ -57,7 +57,8 @@ class Etcd:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.load_verify_locations(self._config.ca)
-        context.load_cert_chain(self._config.certificate, self._config.key, password="")  # never prompt
+        # never prompt for the key's password.
+        context.load_cert_chain(self._config.certificate, self._config.key, password="")
         return context
 
     def hold(self, key: str, owner: str, ttl_s: int) -> bool:
@@ -112,7 +113,7 @@ class Etcd:
         if lease:
             self._request("/v3/lease/revoke", {"ID": lease})
 
-    def look(self) -> None:
+    def probe(self) -> None:
         """Probe etcd with a quorum read.
 
         :raises NoAnswer: it is unavailable.
@@ -127,7 +128,7 @@ class Etcd:
             self._connection = None
 
     def _renew_lease(self, ttl_s: int) -> bool:
-        """Renew the lease; return whether it lasts ``ttl_s``, which the settings may have raised."""
+        """Renew the lease. Return whether its TTL is at least ``ttl_s``, which a settings change may have raised."""
         reply = self._request("/v3/lease/keepalive", {"ID": self._lease}).get("result")
         if not isinstance(reply, dict):
             raise NoAnswer(Sentence("etcd's answer does not match the request"))
@@ -176,7 +177,7 @@ class Etcd:
         except TimeoutError:
             raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
-            raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_error_text(error))) from None
+            raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_describe_error(error))) from None
         if len(content) > MAX_ANSWER:
             raise NoAnswer(Sentence("the answer is too long for etcd"))
         if status == 503 and b"etcdserver:" not in content and _lacks_client_usage(self._server_certificate):
@@ -186,10 +187,12 @@ class Etcd:
                 )
             )
         if status != 200:
-            raise NoAnswer(Sentence("HTTP status %(status)s%(content)s", status=status, content=_error_suffix(content)))
+            raise NoAnswer(
+                Sentence("HTTP status %(status)s%(content)s", status=status, content=_format_error_suffix(content))
+            )
         reply = _parse_object(content)
         if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
-            raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_error_suffix(content)))
+            raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_format_error_suffix(content)))
         return reply
 
     def _connect(self) -> http.client.HTTPConnection:
@@ -202,17 +205,18 @@ class Etcd:
             context = self.context()
         except OSError as error:
             raise NoAnswer(
-                Sentence("this gateway's certificates cannot be used (%(error)s)", error=_error_text(error))
+                Sentence("this gateway's certificates cannot be used (%(error)s)", error=_describe_error(error))
             ) from None
         try:
             plain = socket.create_connection((host, port), self._step_s)
         except TimeoutError:
             raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
-            raise NoAnswer(_error_text(error)) from None
+            raise NoAnswer(_describe_error(error)) from None
         try:
             plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            encrypted = context.wrap_socket(plain, server_hostname=host)  # its timeout bounds the whole handshake
+            # The socket's timeout bounds the whole handshake.
+            encrypted = context.wrap_socket(plain, server_hostname=host)
         except BaseException as error:
             plain.close()
             if isinstance(error, ssl.SSLCertVerificationError):
@@ -259,7 +263,10 @@ def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
 
 
 def _lacks_client_usage(certificate: bytes) -> bool:
-    """Return whether a certificate in DER is for servers only. etcd's JSON gateway shows it to etcd as a client."""
+    """Return whether a DER certificate is valid for servers only.
+
+    etcd's JSON gateway also uses the server certificate as its client certificate.
+    """
     return _SERVER_AUTH in certificate and _CLIENT_AUTH not in certificate
 
 
@@ -284,7 +291,7 @@ def _parse_integer(value: object) -> int:
     return int(value)
 
 
-def _error_suffix(content: bytes) -> str:
+def _format_error_suffix(content: bytes) -> str:
     """Return etcd's error message prefixed with a colon, or "".
 
     It is in ``error`` up to 3.5 and only in ``message`` from 3.6; a stream nests it one level deeper. Requests rejected
@@ -300,7 +307,7 @@ def _error_suffix(content: bytes) -> str:
     return f": {reason}" if reason else ""
 
 
-def _error_text(error: OSError) -> str:
+def _describe_error(error: OSError) -> str:
     cause = cause_of(error)
     return cause if cause.isprintable() else _sanitize(cause)
 

@@ -49,7 +49,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         self.set_up(START_TIMEOUT_S)
 
     def set_up(self, within_s: float | None = None) -> str:
@@ -68,12 +68,12 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             "required": self._config.required,
             "answers": self._client.answers is True,
             "since_s": round(boot_time_s() - self._client.since, 1),
-            "text": self._failure_reason(),
+            "text": self._describe_failure(),
             "word": snapshot["arbiter"],
         }
 
     def update_alarms(self) -> None:
-        self.registry.update(self.alarms(), self._client.since)  # the alarm is as old as the outage
+        self.registry.update(self.alarms(), self._client.since)  # date the alarm from the start of the outage
 
     def alarms(self) -> Iterator[Alarm]:
         if not self._is_member():  # a standalone gateway needs no arbiter
@@ -88,7 +88,9 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         yield Alarm(
             "arbiter",
             "critical" if self._config.required else "warning",
-            Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._failure_reason(), harm=harm),
+            Sentence(
+                "The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._describe_failure(), harm=harm
+            ),
             self._choose_remedy(),
         )
 
@@ -97,12 +99,12 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
         if self._client.answers is not True:
             yield Finding(
                 "arbiter",
-                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._failure_reason()),
+                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._describe_failure()),
                 self._choose_remedy(),
                 blocking=False,
             )
 
-    def _failure_reason(self) -> str:
+    def _describe_failure(self) -> str:
         if self._client.answers is True:
             return ""
         if self._problem is not None:

@@ -10,8 +10,8 @@ from . import text
 
 
 def register(_blueprint: Blueprint) -> None:
-    add_status_context(_status_context)
+    add_status_context(_build_status_context)
 
 
-def _status_context(status: Status) -> dict[str, object]:
+def _build_status_context(status: Status) -> dict[str, object]:
     return {"arbiter": text.describe(status)}

@@ -28,7 +28,7 @@ PROBE_INTERVAL_S = 5.0
 
 
 class _Task(Enum):
-    """What the main thread does besides the heartbeat loop's requests."""
+    """A task for the main thread that does not come from the heartbeat loop."""
 
     PROBE = auto()
     EXIT = auto()
@@ -69,7 +69,7 @@ class ArbiterWorker:
                     self.acquire_grant(work)
 
     def _read_fast_socket(self) -> None:
-        """Queue the heartbeat loop's requests. They are not checked, because a failover waits for them."""
+        """Queue the heartbeat loop's requests. They are not validated, because a failover waits for them."""
         while (message := self._fast_socket.read()) is not None:
             if message["verb"] == AcquireGrant.wire_name:
                 self._queue.put(AcquireGrant(**message["arguments"]))
@@ -122,7 +122,7 @@ class ArbiterWorker:
 
     def _probe_etcd(self) -> None:
         if self._etcd is not None:
-            self._etcd.look()
+            self._etcd.probe()
 
     def _report_reachability(self, work: Callable[[], None]) -> None:
         """Run a request, and report any change of etcd's availability to the agent."""

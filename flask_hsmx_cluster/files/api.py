@@ -17,12 +17,12 @@ class LastPass(TypedDict):
     files: int
     size: int
     deleted: int
-    whole: bool  #: it was a full pass
+    whole: bool  #: the pass covered the whole tree
     host: str
 
 
 class TreeStatus(TypedDict):
-    """One declared directory. :func:`.status.tree_status` lists the states. Sizes are in bytes."""
+    """One declared directory. :func:`.sync_state.build_tree_status` lists the states. Sizes are in bytes."""
 
     name: str
     path: str
@@ -34,8 +34,8 @@ class TreeStatus(TypedDict):
     unreadable_count: int
     alike_at: str  #: when both gateways last had the same files; empty: not yet
     asks: int  #: deletions that await approval
-    of: int  #: local files at that time
-    examples: list[str]  #: a few of those deletions
+    of: int  #: the number of local files when approval was requested
+    examples: list[str]  #: a few of the paths that would be deleted
     error: str
     remedy: str
     aside: str  #: where differing files were archived
@@ -43,7 +43,7 @@ class TreeStatus(TypedDict):
 
 
 class CopyProgress(TypedDict):
-    """The totals are 0 unless it is a full pass."""
+    """The progress of a running synchronisation pass. The totals are known only for a full pass, and 0 otherwise."""
 
     tree: str
     files: int

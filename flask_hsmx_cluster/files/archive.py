@@ -20,29 +20,35 @@ from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError
 from .config import HOLDING
 from .dry_run import has_space
-from .manifest import Stamp, stamp_of
+from .manifest import FileStamp, make_file_stamp
 from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
-#: Versions of one path in one set. A further one replaces the last.
+#: The maximum number of versions of one path in an archive set. A further version replaces the last one.
 MAX_VERSIONS = 10
 
 
 class Archive:
-    """The archive of one tree, for one period as the passive gateway. Paths are relative to ``root``."""
+    """Saves the local files that synchronisation replaces or deletes in one tree, during one passive period.
+
+    Paths are relative to ``root``.
+    """
 
     def __init__(self, name: str, state: StateFiles) -> None:
         self._name = name
         self._state = state
-        self._replicas: dict[bytes, Stamp] = {}
+        self._replicas: dict[bytes, FileStamp] = {}
         self._set: Path | None = None
 
-    def begin_set(self) -> None:
-        """Put the next files into a new set."""
+    def begin_archive_set(self) -> None:
+        """Start a new archive set for the next archived files."""
         self._set = None
 
-    def confirm(self, stamps: Mapping[bytes, Stamp], during_pass: bool) -> None:
-        """Record that the peer has all these files too. A running pass may just have displaced a recorded version."""
+    def confirm(self, stamps: Mapping[bytes, FileStamp], during_pass: bool) -> None:
+        """Record that the peer has all these files too, so they need no archiving.
+
+        A running pass may just have displaced a version that was recorded earlier.
+        """
         if during_pass:
             for path, stamp in stamps.items():
                 self._replicas.setdefault(path, stamp)
@@ -52,25 +58,28 @@ class Archive:
     def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
         """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""
         with suppress(OSError):
-            stamp = stamp_of(os.lstat(_full_path(root, path)))
+            stamp = make_file_stamp(os.lstat(_full_path(root, path)))
             if stamp.ctime_ns >= since_ns:
                 self._replicas[path] = stamp
 
     def is_replica(self, root: str, path: bytes) -> bool:
-        """Return whether a file is still as the peer had it."""
+        """Return whether a file is unchanged since it was copied from the peer."""
         try:
-            return self._replicas.get(path) == stamp_of(os.lstat(_full_path(root, path)))
+            return self._replicas.get(path) == make_file_stamp(os.lstat(_full_path(root, path)))
         except OSError:
             return False
 
     def forget_changed(self, root: str, paths: Iterable[bytes]) -> None:
-        """Check files before a transfer displaces them. Only their ctime shows a write that kept size and mtime."""
+        """Stop treating locally changed files as replicas, before a transfer displaces them.
+
+        Only the ctime reveals a write that preserved size and mtime.
+        """
         for path in paths:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
-    def own_size(self, root: str, paths: Iterable[bytes]) -> int:
-        """Return the size of the files that are no replicas, bytes."""
+    def measure_local_only_size(self, root: str, paths: Iterable[bytes]) -> int:
+        """Return the total size of the files that are not replicas of the peer's, bytes."""
         size = 0
         for path in paths:
             if not self.is_replica(root, path):
@@ -79,17 +88,19 @@ class Archive:
                     size += status.st_size if stat.S_ISREG(status.st_mode) else 0
         return size
 
-    def new_holding(self, root: str) -> str:
-        """Create a holding directory for one transfer. This also shows that the tree can be written.
+    def create_holding_directory(self, root: str) -> str:
+        """Create the directory into which one transfer moves displaced files.
 
-        :raises OSError: it cannot.
+        This also tests that the tree is writable.
+
+        :raises OSError: the tree is not writable.
         """
-        holding = private_directory(Path(root, HOLDING)) / secrets.token_hex(4)
+        holding = create_private_directory(Path(root, HOLDING)) / secrets.token_hex(4)
         holding.mkdir()
         return str(holding)
 
-    def empty_holding(self, root: str) -> str:
-        """Empty the holding directories; return where files were kept, or "" if none were."""
+    def archive_displaced_files(self, root: str) -> str:
+        """Archive or discard the displaced files. Return the archive's path, or "" if nothing was archived."""
         try:
             descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         except OSError:
@@ -98,51 +109,51 @@ class Archive:
             if os.fstat(descriptor).st_uid != os.geteuid():
                 return ""
             pinned = b"/proc/self/fd/%d" % descriptor  # the web app could replace the name with a link
-            kept = [self._archive_or_discard(root, *entry) for entry in _drain(pinned)]
+            archive_paths = [self._archive_or_discard(root, *entry) for entry in _drain_holding_directories(pinned)]
         finally:
             os.close(descriptor)
         with suppress(OSError):
             Path(root, HOLDING).rmdir()
-        return next(filter(None, kept), "")
+        return next(filter(None, archive_paths), "")
 
     def _archive_or_discard(self, root: str, displaced: bytes, path: bytes) -> str:
         status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
-        # The move has changed the ctime, so forget_changed() has checked that.
+        # The move has changed the ctime, so forget_changed() compared the ctime before the transfer.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
             os.unlink(displaced)
             return ""
         try:
-            if self._set is None or _is_obstructed(self._set, path):
-                self._set = self._state.new_backup(self._name)
+            if self._set is None or _is_parent_name_taken(self._set, path):
+                self._set = self._state.choose_backup_path(self._name)
                 self._set.mkdir()
                 self._state.prune_backups(self._name)
-            _move(displaced, _free_name(_full_path(str(self._set), path)), status)
-        except OSError as error:  # unreadable, or no room: it stays where it is
+            _move(displaced, _choose_free_name(_full_path(str(self._set), path)), status)
+        except OSError as error:  # the entry is unreadable or the disk is full, so the entry stays
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
         return str(self._set)
 
 
-def private_directory(path: Path) -> Path:
+def create_private_directory(path: Path) -> Path:
     """Create a directory for the agent's user alone.
 
-    :raises ClusterError: somebody else has made it, so it could lead anywhere.
+    :raises ClusterError: another user has created the path, so it could be a link to anywhere.
     """
     if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
         raise ClusterError(
             Sentence("%(temporary)s is not owned by the agent's user.", temporary=path), Sentence("Remove it.")
         )
     path.mkdir(mode=0o700, exist_ok=True)
-    if path.stat().st_mode & 0o700 != 0o700:  # after a recursive chmod
+    if path.stat().st_mode & 0o700 != 0o700:  # a recursive chmod may have removed the owner's access
         path.chmod(0o700)
     return path
 
 
-def _drain(top: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each held entry with its former path in the tree. Then remove the directories that are empty."""
+def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each displaced entry with its former path in the tree. Then remove the empty holding directories."""
     directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
-    for directory, above in directories:  # it grows meanwhile, so depth is unlimited
+    for directory, above in directories:  # the loop appends subdirectories, so depth is unlimited
         entries = []
         with suppress(OSError):
             entries = list(os.scandir(directory))
@@ -157,13 +168,13 @@ def _drain(top: bytes) -> Iterator[tuple[bytes, bytes]]:
             os.rmdir(directory)
 
 
-def _is_obstructed(directory: Path, path: bytes) -> bool:
+def _is_parent_name_taken(directory: Path, path: bytes) -> bool:
     """Return whether an archived link or file has the name of a path's parent. A link would lead out of the archive."""
     parents = (directory / parent for parent in reversed(Path(os.fsdecode(path)).parents))
     return any(parent.is_symlink() or parent.is_file() for parent in parents)
 
 
-def _free_name(path: bytes) -> bytes:
+def _choose_free_name(path: bytes) -> bytes:
     """Return the name for a further version of a file, numbered as GNU backups are."""
     names = [path, *(b"%b.~%d~" % (path, number) for number in range(2, MAX_VERSIONS + 1))]
     return next((name for name in names if not os.path.lexists(name)), names[-1])

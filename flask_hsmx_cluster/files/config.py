@@ -17,8 +17,8 @@ TEMPORARY = ".hsmx-temp"
 STAGING = ".hsmx-staging"
 #: Directory for the files that a pass has displaced. Every version excludes it, because it matches ``*.bak``.
 HOLDING = ".hsmx-displaced.bak"
-#: Backups, certificates with their keys, and the licence are each gateway's own.
-NEVER = (
+#: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
+ALWAYS_EXCLUDED = (
     "backup",
     "backups",
     "*.backup",
@@ -62,7 +62,7 @@ STEPS_SOCKET = "files/steps"
 #: Default and maximum of the file size limit, MB.
 FILE_MB = 1024
 MAX_FILE_MB = 1024 * 1024
-#: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
+#: Directories that belong to one gateway or to the system. A tree must not be or contain any of them.
 _SYSTEM_DIRECTORIES = (
     "/",
     "/bin",
@@ -78,14 +78,14 @@ _SYSTEM_DIRECTORIES = (
     "/usr",
     "/var",
 )
-#: Places below which no tree may lie either.
+#: Directories that must not contain a tree.
 _FORBIDDEN_PARENTS = ("/boot", "/dev", "/proc", "/run", "/sys")
-#: Characters that mean something in rsync's configuration.
+#: Characters with a special meaning in rsync's configuration.
 _SPECIAL = re.compile(r"[%#;\\\"]")
 #: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
 MAX_PATH = 1000
 MAX_PATHS = 200
-#: Links of a tree that are compared with the peer's. Further ones count as missing there.
+#: The maximum number of links in a tree that are compared with the peer's. Further links count as missing on the peer.
 MAX_LINKS = 200
 Transport = Literal["ssh", "rsync"]
 #: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
@@ -108,15 +108,15 @@ def check_pattern(pattern: object) -> str:
     return ""
 
 
-def rsync_rules(patterns: Iterable[str]) -> str:
+def render_exclude_rules(patterns: Iterable[str]) -> str:
     """Return the text of a file for rsync's option ``exclude-from``."""
-    return "".join(f"- {_ignore_case(pattern)}\n" for pattern in (*NEVER, *patterns))
+    return "".join(f"- {_make_case_insensitive(pattern)}\n" for pattern in (*ALWAYS_EXCLUDED, *patterns))
 
 
-def path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
-    """Return rules for single paths of a tree: links, and whatever else is not copied there.
+def render_path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
+    """Return rsync filter rules for individual paths that are not copied, such as links.
 
-    :param kind: ``-``: they are not sent; ``P``: they are not deleted where files arrive.
+    :param kind: ``-`` keeps the sender from sending the paths; ``P`` keeps the receiver from deleting them.
     """
     return b"".join(b"%b /%b\n" % (kind, _escape_path(path)) for path in sorted(paths))
 
@@ -126,7 +126,7 @@ def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     wild = {"*": b".*", "?": b"."}
     parts = (
         b"".join(wild.get(character) or re.escape(os.fsencode(character)) for character in pattern)
-        for pattern in (*NEVER, *patterns)
+        for pattern in (*ALWAYS_EXCLUDED, *patterns)
     )
     return re.compile(b"|".join(parts), re.IGNORECASE | re.DOTALL)
 
@@ -138,17 +138,17 @@ def _escape_path(path: bytes) -> bytes:
     return re.sub(rb"[\r\n]", b"?", path)
 
 
-def _ignore_case(pattern: str) -> str:
+def _make_case_insensitive(pattern: str) -> str:
     return "".join(f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern)
 
 
 @dataclass(frozen=True)
 class Tree:
-    """A directory that both gateways have, the passive one as a copy.
+    """A directory that is replicated from the active gateway to the passive one.
 
     :param name: the same on both gateways.
     :param path: absolute; it may differ between the gateways.
-    :param exclude: patterns of excluded names, in addition to :data:`NEVER`; see :func:`check_pattern`.
+    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`; see :func:`check_pattern`.
     :param file_mb: larger files are not copied, MB.
     """
 
@@ -159,21 +159,21 @@ class Tree:
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
-            raise self._config_error(
+            raise self._build_config_error(
                 "its name must have at most 32 lower-case letters, digits, - and _", "For example portal."
             )
-        if self.name == "global":  # a section of rsync's own
-            raise self._config_error("this name is reserved", "Choose another one.")
+        if self.name == "global":  # rsyncd.conf reserves this section name
+            raise self._build_config_error("this name is reserved", "Choose another one.")
         self._check_path()
         if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
-            raise self._config_error(
+            raise self._build_config_error(
                 f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp']."
             )
         for pattern in self.exclude:
             if problem := check_pattern(pattern):
-                raise self._config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
+                raise self._build_config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
-            raise self._config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
+            raise self._build_config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
     def resolved(self) -> Tree:
         """Return the tree at its real path. rsync follows no link of another user, such as the web app's.
@@ -185,28 +185,30 @@ class Tree:
     def _check_path(self) -> None:
         path = self.path
         if not isinstance(path, str) or not path.startswith("/") or not path.isprintable() or len(path) > 1000:
-            raise self._config_error(
+            raise self._build_config_error(
                 "path must be an absolute path of printable characters", "For example /srv/portal."
             )
         if path != "/" and any(part in ("", ".", "..") for part in path[1:].split("/")):
-            raise self._config_error(
+            raise self._build_config_error(
                 "path must be written without //, . and .., and not end with a slash", "Correct it."
             )
         if _SPECIAL.search(path):
-            raise self._config_error("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
+            raise self._build_config_error(
+                "path must not contain % # ; \\ or a quotation mark", "Choose another directory."
+            )
         if path in _SYSTEM_DIRECTORIES or any(path.startswith(f"{root}/") for root in _FORBIDDEN_PARENTS):
-            raise self._config_error(
+            raise self._build_config_error(
                 f"{path} is a system directory", "Declare only the directory with the firmware's files."
             )
         never = compile_exclusions(())
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
-                raise self._config_error(
+                raise self._build_config_error(
                     f"directories named {part} are never replicated",
                     "Data backups, certificates and the licence belong to one gateway. Choose another directory.",
                 )
 
-    def _config_error(self, problem: str, remedy: str) -> ConfigError:
+    def _build_config_error(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
 
 
@@ -219,10 +221,10 @@ class _ResolvedTree(Tree):
     def _check_path(self) -> None:
         path = self.path
         if path in _SYSTEM_DIRECTORIES or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
-            raise unusable_target(self)
+            raise build_target_error(self)
 
 
-def unusable_target(tree: Tree) -> ClusterError:
+def build_target_error(tree: Tree) -> ClusterError:
     """Return the error for a tree whose real path cannot be replicated."""
     return ClusterError(
         Sentence(
@@ -233,7 +235,7 @@ def unusable_target(tree: Tree) -> ClusterError:
 
 
 def is_below(path: str, directory: str) -> bool:
-    """Return whether a path is a directory or lies in it."""
+    """Return whether a path equals a directory or lies inside that directory."""
     return f"{path}/".startswith(f"{directory}/")
 
 
@@ -251,7 +253,7 @@ class Files(JsonConfig):
     :param ssh_port: TCP port of the system's sshd on both gateways.
     :param ssh_host_key: the public host key of this gateway's sshd.
     :param rsync_port: TCP port of the rsync daemon, where one gateway's firmware is older than 5.2.03.
-    :param every_s: between two full passes, s.
+    :param every_s: the interval between two full passes, s.
     """
 
     UNREADABLE = "The declared directories cannot be read"
@@ -268,9 +270,9 @@ class Files(JsonConfig):
 
 
 def tree_from(data: object) -> Tree:
-    """Return a tree from the host's declaration.
+    """Parse a replicated directory from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     if not isinstance(data, Mapping):
         raise ConfigError(f"Files: {data!r:.60} is not a mapping.", "Use a dict with name and path.")
@@ -306,7 +308,7 @@ def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
                 )
 
 
-def is_inside(path: object) -> bool:
+def is_safe_relative_path(path: object) -> bool:
     """Return whether a path from the peer is relative, canonical, and stays inside its tree."""
     if not isinstance(path, str) or not 0 < len(path) <= MAX_PATH or "\0" in path:
         return False
@@ -317,15 +319,15 @@ def is_inside(path: object) -> bool:
     return all(part not in ("", ".", "..") for part in path.split("/"))
 
 
-def reportable_paths(paths: set[bytes] | None) -> list[str] | None:
-    """Return changed paths for a message to the peer; None: it must scan the whole tree."""
+def select_reportable_paths(paths: set[bytes] | None) -> list[str] | None:
+    """Return the changed paths to send to the peer, or None if the peer must scan the whole tree."""
     if paths is None or len(paths) > MAX_PATHS:
         return None
     try:
         texts = [path.decode() for path in sorted(paths)]
     except UnicodeDecodeError:
         return None
-    return texts if all(map(is_inside, texts)) else None
+    return texts if all(map(is_safe_relative_path, texts)) else None
 
 
 def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:

@@ -11,9 +11,9 @@ from ..core.i18n.sentence import printable_only
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000
-#: So does deleting more than this fraction of the local files.
+#: Deleting more than this fraction of the local files also needs approval.
 MAX_DELETED_FRACTION = 0.2
-#: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
+#: Deletions within this window are added up, unless the total is at most ``ROUTINE_DELETIONS``.
 DELETION_WINDOW_S = 60.0
 ROUTINE_DELETIONS = 10
 #: Disk space to keep free, bytes.
@@ -25,7 +25,7 @@ _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class RsyncItem:
     """One line of rsync's itemised output.
 
     :param update: ``>`` received, ``c`` created, ``*`` deleted, or ``.`` if only attributes differ.
@@ -64,7 +64,7 @@ class DryRun:
     coming: tuple[bytes, ...] = ()
 
 
-def items(lines: Iterable[str]) -> Iterator[Item]:
+def items(lines: Iterable[str]) -> Iterator[RsyncItem]:
     """Parse rsync's output. Other lines are skipped, and so is the tree's root."""
     for match in filter(None, map(_ITEM.fullmatch, lines)):
         update, kind, permissions, size, name = match.groups()
@@ -74,11 +74,11 @@ def items(lines: Iterable[str]) -> Iterator[Item]:
         mode = sum(0o400 >> place for place, letter in enumerate(permissions) if letter not in "-ST")
         if update != "*":
             mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
-        yield Item(update, path, name.endswith("/"), int(size), mode)
+        yield RsyncItem(update, path, name.endswith("/"), int(size), mode)
 
 
-def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
-    """Sum up a dry run.
+def planned(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
+    """Summarise the output of a dry run.
 
     :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
     """
@@ -97,7 +97,7 @@ def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
 
 
 def printable_path(path: bytes) -> str:
-    """Return a path for people."""
+    """Return a path as printable text."""
     return printable_only(path[:200].decode(errors="backslashreplace"), "?")
 
 

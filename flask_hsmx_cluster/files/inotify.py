@@ -69,7 +69,7 @@ class _Queue:
                 Sentence("Raise the sysctl fs.inotify.max_user_instances."),
             )
         self.close = weakref.finalize(self, os.close, self.descriptor)
-        self._prefixes: dict[int, bytes] = {}  # by watch descriptor
+        self._prefixes: dict[int, bytes] = {}  # the watched directories, by watch descriptor
 
     def add(self, full: bytes, directory: bytes) -> bool:
         """Watch a directory; return whether that succeeded."""
@@ -102,7 +102,8 @@ class Inotify:
         self._root = root
         self._ignored = ignored
         self._changes = _Queue(_WANTED)
-        self._opens = _Queue(_OPEN)  # separate, so that readers neither wake us nor crowd out changes
+        # A separate queue, so that reads of files neither wake the tracker nor crowd out changes.
+        self._opens = _Queue(_OPEN)
         # inotify is silent when a mount hides a watched directory. This file signals each change of the mounts.
         self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)
@@ -130,7 +131,7 @@ class Inotify:
         self._remounted |= bool(remounted)
         return bool(changed or remounted)
 
-    def opened(self) -> list[bytes]:
+    def take_opened_files(self) -> list[bytes]:
         """Return the files opened since the last call, in order."""
         return [path for mask, _name, path in self._opens.take() if mask == _OPEN]
 

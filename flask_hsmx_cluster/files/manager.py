@@ -44,11 +44,11 @@ from .peer_api import (
     PullChanges,
     TreeDetails,
 )
-from .preflight import LOGIN_REMEDY, host_key, login_problem
-from .process import FilesDown, FilesProcess
-from .proof import MAX_LAG_S, Comparison, Evidence
-from .sync_state import SyncState, tree_status
-from .tree_alarms import tree_alarms
+from .preflight import LOGIN_REMEDY, find_login_problem, host_key
+from .process import FilesProcess, FilesWorkerDown
+from .proof import MAX_LAG_S, Comparison, SyncEvidence
+from .sync_state import SyncState, build_tree_status
+from .tree_alarms import build_tree_alarms
 from .worker_api import (
     AllowDeletions,
     Configure,
@@ -69,14 +69,14 @@ COMPARE_JOB = "files: compare"
 FULL_PASS_JOB = "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
-#: Replaces that period while a proof is in doubt, s: at first, and once the doubt has lasted.
+#: The comparison interval while the trees are not known to be equal, s: at first, and if that state lasts.
 DOUBT_INTERVAL_S = 0.5
 LASTING_DOUBT_INTERVAL_S = 5.0
-#: A proof that fails for this long is an alarm, s.
+#: A proof that fails for this long raises an alarm, s.
 UNPROVEN_TIMEOUT_S = 20.0
-#: A pass that has run for this long explains a failing proof, s.
+#: While a pass has been running for longer than this, a failing proof is expected, s.
 LONG_PASS_S = 5.0
-#: Changes wake their job, so its period is long.
+#: The interval of the job that reports changes, s. It can be long, because each change wakes the job.
 IDLE_INTERVAL_S = 60.0
 #: How often the peer's keys are requested, s: once they are known, and before.
 CREDENTIALS_INTERVAL_S = 60.0
@@ -85,7 +85,8 @@ CREDENTIALS_RETRY_INTERVAL_S = 3.0
 RECONFIGURE_INTERVAL_S = 10.0
 #: How long the job waits for a full pass, s. A longer pass continues.
 FULL_PASS_TIMEOUT_S = 20.0
-#: A requested failover waits this long for a changed directory, s. After that, its proof tells busy from stuck.
+#: How long a requested failover waits for a changed directory to be copied, s. After that, the directory's proof
+#: decides.
 DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
 #: Limit on unreported changes. A full pass covers those that are dropped.
@@ -116,7 +117,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._rpc = rpc
         self._wake = wake
         self._files = Files.from_json(config.files)
-        self._configuration: Configure | None = None  # the last one that the worker has accepted
+        self._configuration: Configure | None = None  # the last configuration that the worker has accepted
         self._configured_at = self._credentials_exchanged_at = float("-inf")
         self._own_keys: OwnKeys | None = None
         self._peer_credentials: Credentials | None = None
@@ -125,8 +126,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._pass_ended = threading.Event()
         self._reader_token: object = None
         self._state = SyncState()
-        self._evidence = self._no_evidence()
-        self._proven_at: dict[str, float] = {}  # by tree: when its proof last held, or had a reason not to
+        self._evidence = self._create_empty_evidence()
+        # for each tree: when its proof last passed, or failed for a known reason.
+        self._proven_at: dict[str, float] = {}
         self._settled_at = boot_time_s()
         self.registry = AlarmRegistry(store.record)
         self._recorded: dict[str, str] = {}
@@ -135,12 +137,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         return {
             SET_UP_JOB: (SET_UP_INTERVAL_S, self.set_up),
             CHANGES_JOB: (IDLE_INTERVAL_S, self.report_changes),
-            COMPARE_JOB: (self._compare_interval_s, self.compare),
+            COMPARE_JOB: (self._choose_compare_interval_s, self.compare),
             FULL_PASS_JOB: (float(self._files.every_s), self.run_full_pass),
         }
 
     def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
-        """A role change waits for files only if the firmware declares services that could write them."""
+        """Plan the files step of a role change, which is needed only if declared services could write files."""
         if not self._config.services:
             return None
         return ParticipantPlan(FileSyncSetup(str(Path(self._config.state_dir, STEPS_SOCKET))), delays_handover=True)
@@ -169,7 +171,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._state = SyncState()
             return "there is no other gateway"
         self._ensure_running()
-        routes = self._routes()
+        routes = self._list_peer_routes()
         role = self._cluster.role()
         if (
             self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
@@ -178,12 +180,12 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._wake(FULL_PASS_JOB)
             self._wake(COMPARE_JOB)
         self._refresh_credentials()
-        return f"{role}, over {self._transport()}"
+        return f"{role}, over {self._choose_transport()}"
 
     def _start_event_reader(self) -> None:
         self._configuration = None
         self._last_change = None
-        self._evidence = self._no_evidence()
+        self._evidence = self._create_empty_evidence()
         self._reader_token = token = object()
         threading.Thread(target=self._read_events, args=(token,), name="files", daemon=True).start()
 
@@ -194,7 +196,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             files=self._config.files,
             state_dir=self._config.state_dir,
             role=role,
-            way=self._transport(),
+            way=self._choose_transport(),
             own=own,
             peer=PeerKeys(**credentials, addresses=tuple(remote)),
         )
@@ -203,25 +205,25 @@ class FilesManager(WorkerManager[FilesProcess]):
             return False
         try:
             keys = self._worker.send(wanted)
-        except FilesDown:
-            self._worker.stop()  # it hangs; the next set-up starts it
+        except FilesWorkerDown:
+            self._worker.stop()  # the worker hangs; the next set-up restarts it
             raise
         if keys != self._own_keys:  # a lost key was replaced
             self._own_keys = keys
             self._credentials_exchanged_at = float("-inf")
         if former is None or former.role != role:
-            self._evidence = self._no_evidence()
+            self._evidence = self._create_empty_evidence()
             self._settled_at = boot_time_s()
         self._configuration = wanted
         self._configured_at = boot_time_s()
         ready = bool(self._peer_credentials)
         return ready and (former is None or (former.role, former.peer) != (role, wanted.peer))
 
-    def _transport(self) -> Transport:
+    def _choose_transport(self) -> Transport:
         peer = self._store.peer()
         return choose_transport(self._config.firmware_version, peer.firmware if peer else "")
 
-    def _routes(self) -> list[PeerRoute]:
+    def _list_peer_routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""
         settings = self._cluster.require_settings()
         node_id = self._cluster.node_id
@@ -231,20 +233,21 @@ class FilesManager(WorkerManager[FilesProcess]):
         return [routes[kind] for kind in self._cluster.best_first(kinds, self._heartbeat.snapshot()["paths"])]
 
     def _refresh_credentials(self) -> None:
-        failing = any(result["error"] for result in self._state.report.get("results", {}).values())  # a new host key?
+        # A pass may fail because the peer has a new host key.
+        failing = any(result["error"] for result in self._state.report.get("results", {}).values())
         every_s = CREDENTIALS_INTERVAL_S if self._peer_credentials and not failing else CREDENTIALS_RETRY_INTERVAL_S
         if boot_time_s() - self._credentials_exchanged_at < every_s:
             return
         self._credentials_exchanged_at = boot_time_s()
         try:
-            self._peer_credentials = self._ask_peer(ExchangeCredentials(facts=self._own_credentials()))["facts"]
+            self._peer_credentials = self._ask_peer(ExchangeCredentials(facts=self._get_own_credentials()))["facts"]
         except UnreadableReply:
-            raise  # it becomes an alarm
+            raise  # the caller raises an alarm
         except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
             log.debug("The other gateway has not sent its keys: %s", error.message)
 
     def _ask_peer(self, request: PeerRequest[Reply]) -> Reply:
-        """Send a request to the other gateway. It knows none about files if it declares no directories."""
+        """Send a request to the peer. A peer that declares no directories does not know the file requests."""
         try:
             reply = self._rpc.send(request)
         except RequestRefused as error:
@@ -257,7 +260,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._state.peer_declares_no_files = False
         return reply
 
-    def _own_credentials(self) -> Credentials:
+    def _get_own_credentials(self) -> Credentials:
         if not self._own_keys:
             raise RequestRefused(
                 Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
@@ -266,7 +269,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     @handles(ExchangeCredentials)
     def exchange_credentials(self, request: ExchangeCredentials) -> CredentialsReply:
-        own = self._own_credentials()
+        own = self._get_own_credentials()
         self._state.peer_declares_no_files = False
         if request.facts != self._peer_credentials:
             self._peer_credentials = request.facts
@@ -326,20 +329,24 @@ class FilesManager(WorkerManager[FilesProcess]):
             missed = (
                 last_change is None or last_change[0] != request.incarnation or request.revision > last_change[1] + 1
             )
-            self._state.record_peer_change(trees.keys() & self._tree_names(), boot_time_s())
+            self._state.record_peer_change(trees.keys() & self._list_tree_names(), boot_time_s())
             for name in trees.keys() & self._evidence.keys():
                 self._evidence[name].record_change(boot_time_s())
             self._pull(trees)
             if missed:
                 self._pull(
-                    {name: None for name in self._tree_names() if name in trees or self._state.peer_digests.get(name)}
+                    {
+                        name: None
+                        for name in self._list_tree_names()
+                        if name in trees or self._state.peer_digests.get(name)
+                    }
                 )
 
     def _pull(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
-        routes = [(route.local, route.remote) for route in self._routes()]
+        routes = [(route.local, route.remote) for route in self._list_peer_routes()]
         self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
-    def _tree_names(self) -> list[str]:
+    def _list_tree_names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
 
     # -- full passes --------------------------------------------------------------------------------------------
@@ -352,7 +359,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             return f"not now: {error.message}"
-        trees = [name for name in self._tree_names() if peer_digests.get(name)]
+        trees = [name for name in self._list_tree_names() if peer_digests.get(name)]
         self._pass_ended.clear()
         self._pull(dict.fromkeys(trees))
         end = boot_time_s() + FULL_PASS_TIMEOUT_S
@@ -362,7 +369,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._wake(COMPARE_JOB)
         return "under way" if busy else f"{len(trees)} compared"
 
-    def _compare_interval_s(self) -> float:
+    def _choose_compare_interval_s(self) -> float:
         now = boot_time_s()
         if self._cluster.role() != "passive" or all(evidence.is_settled for evidence in self._evidence.values()):
             self._settled_at = now
@@ -382,12 +389,11 @@ class FilesManager(WorkerManager[FilesProcess]):
             peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             for name in evidence:
-                evidence[name].record_doubt(began_at)
+                evidence[name].record_possible_difference(began_at)
             return f"not now: {error.message}"
         equal = {name: self._state.matches(name) for name in peer_digests}
-        self._worker.send(
-            GetReport(there=peer_digests)
-        )  # it learns which files are replicas, or scans for a difference
+        # From the peer's digests the worker learns which files are replicas, or scans for a difference.
+        self._worker.send(GetReport(there=peer_digests))
         self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         for name in report["trees"] if peer_digests else ():
             evidence[name].record_comparison(self._build_comparison(name, report, began_at), began_at)
@@ -399,7 +405,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             name for name, same in equal.items() if not same and peer_digests[name] and name in report["trees"]
         ]
         if report.get("busy") or not differing:
-            return f"{sum(equal.values())} of {len(self._tree_names())} identical"
+            return f"{sum(equal.values())} of {len(self._list_tree_names())} identical"
         return f"different: {', '.join(differing)}"
 
     def _build_comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
@@ -425,8 +431,8 @@ class FilesManager(WorkerManager[FilesProcess]):
             complete=name in report.get("complete", ()),
         )
 
-    def _pull_if_due(self, name: str, report: WorkerReport, evidence: Evidence) -> None:
-        """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
+    def _pull_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
+        """Start a pass if a tree needs one, either to remove a difference or to test that pulling still works."""
         now = boot_time_s()
         equal = self._state.is_synchronised(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
@@ -452,7 +458,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
         report = self._state.report
         reply = self._ask_peer(
-            ExchangeDigests(questions=questions, trees=_digests_of(report), details=_details_of(report))
+            ExchangeDigests(questions=questions, trees=_extract_digests(report), details=_extract_tree_details(report))
         )
         if reply.role != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
@@ -470,7 +476,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._state.questions = request.questions
             equal = {name: self._state.matches(name) for name in peer_digests}
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
-        return DigestsReply(self._cluster.role(), _digests_of(report), _details_of(report))
+        return DigestsReply(self._cluster.role(), _extract_digests(report), _extract_tree_details(report))
 
     def _fetch_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
         report = self._worker.send(GetReport(there=peer_digests))
@@ -485,19 +491,19 @@ class FilesManager(WorkerManager[FilesProcess]):
             return []
         configuration = self._configuration
         is_set_up = configuration is not None and configuration.role == "passive" and self._worker.alive()
-        evidence = self._evidence if is_set_up else self._no_evidence()
+        evidence = self._evidence if is_set_up else self._create_empty_evidence()
         problem = self._problem.message if self._problem else ""
-        return [evidence[name].proof(boot_time_s(), problem) for name in self._tree_names()]
+        return [evidence[name].proof(boot_time_s(), problem) for name in self._list_tree_names()]
 
-    def _no_evidence(self) -> dict[str, Evidence]:
-        return {name: Evidence(name) for name in self._tree_names()}
+    def _create_empty_evidence(self) -> dict[str, SyncEvidence]:
+        return {name: SyncEvidence(name) for name in self._list_tree_names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
         deadline = boot_time_s() + DELIVERY_TIMEOUT_S
-        while not all(map(self._state.is_synchronised, self._tree_names())):
+        while not all(map(self._state.is_synchronised, self._list_tree_names())):
             if boot_time_s() >= deadline:
                 return False
             time.sleep(DELIVERY_POLL_INTERVAL_S)
@@ -520,7 +526,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     def allow_deletions(self, request: api.AllowDeletions) -> api.AllowedDeletions:
         """Approve exactly the deletions that are pending.
 
-        :raises RequestRefused: none wait.
+        :raises RequestRefused: no deletions are pending.
         """
         tree = request.tree
         waiting = (self._fetch_report().get("results") or {}).get(tree, {}).get("asks", 0)
@@ -547,12 +553,12 @@ class FilesManager(WorkerManager[FilesProcess]):
         problem = self._problem
         return {
             "role": role,
-            "way": self._transport(),
+            "way": self._choose_transport(),
             "problem": problem.message if problem else "",
             "remedy": problem.remedy if problem else "",
-            "progress": _copy_progress(self._state.report),
+            "progress": _extract_progress(self._state.report),
             "trees": [
-                tree_status(tree.name, tree.path, role, self._state, boot_time_s()) for tree in self._files.trees
+                build_tree_status(tree.name, tree.path, role, self._state, boot_time_s()) for tree in self._files.trees
             ],
         }
 
@@ -574,7 +580,9 @@ class FilesManager(WorkerManager[FilesProcess]):
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if self._transport() == "ssh" and (obstacle := login_problem(self._config.state_dir, host_key(self._files))):
+        if self._choose_transport() == "ssh" and (
+            obstacle := find_login_problem(self._config.state_dir, host_key(self._files))
+        ):
             yield Alarm(
                 "files_login",
                 "warning",
@@ -583,12 +591,12 @@ class FilesManager(WorkerManager[FilesProcess]):
             )
         proofs = {proof.key: proof for proof in self.proofs()}
         for tree in self._files.trees:
-            alarms = list(tree_alarms(tree, self._cluster.role(), self._state))
+            alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
-            yield from self._proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
+            yield from self._build_proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
 
-    def _proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
-        """Yield an alarm for a proof that keeps failing, unless something else tells why."""
+    def _build_proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
+        """Yield an alarm for a proof that keeps failing, unless the cause is already reported."""
         now = boot_time_s()
         progress = self._state.report.get("progress")
         if (
@@ -639,7 +647,7 @@ class FilesNotDeclared:
         raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
 
 
-def _copy_progress(report: WorkerReport) -> api.CopyProgress | None:
+def _extract_progress(report: WorkerReport) -> api.CopyProgress | None:
     progress = report.get("progress")
     if not progress:
         return None
@@ -652,11 +660,11 @@ def _copy_progress(report: WorkerReport) -> api.CopyProgress | None:
     )
 
 
-def _digests_of(report: WorkerReport) -> dict[str, str]:
+def _extract_digests(report: WorkerReport) -> dict[str, str]:
     return {name: summary["digest"] for name, summary in report.get("trees", {}).items()}
 
 
-def _details_of(report: WorkerReport) -> dict[str, TreeDetails]:
+def _extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
     now = boot_time_s()
     return {
         name: TreeDetails(
@@ -670,5 +678,5 @@ def _details_of(report: WorkerReport) -> dict[str, TreeDetails]:
 
 
 def has_keys(state_dir: str) -> bool:
-    """Return whether this gateway has keys for the copying of files, from a cluster that it is, or was, in."""
+    """Return whether this gateway has keys for file replication from a current or former cluster."""
     return (Path(state_dir) / "files" / "key").exists()

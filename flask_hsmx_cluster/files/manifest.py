@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from .config import MAX_LINKS, Tree, compile_exclusions, is_below, is_system_path
 from .dry_run import printable_path
-from .modes import copy_mode
+from .modes import compute_copy_mode
 
 #: A file read this soon after a change may change again without new timestamps.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
@@ -26,7 +26,7 @@ _DIRECTORY = b"d"
 _EXAMPLES = 5
 
 
-class Stamp(NamedTuple):
+class FileStamp(NamedTuple):
     """Identifies one version of a file."""
 
     inode: int
@@ -40,15 +40,16 @@ class _Entry:
     content: bytes
     mode: int
     size: int = 0
-    stamp: Stamp | None = None
-    sure: bool = False  # the next write changes the stamp
+    stamp: FileStamp | None = None
+    is_stamp_reliable: bool = False  # True if any further write is certain to change the stamp
 
 
 @dataclass(frozen=True)
 class Summary:
     """The reported state of a tree.
 
-    :param digest: of names and contents, in hex; empty while the directory cannot be read. Every version has it.
+    :param digest: a hash of names and contents, in hex; empty while the directory cannot be read. All versions report
+        it.
     :param left_out: links, special files and files that are too large.
     :param unreadable: paths that this process may not read, a few of them.
     :param modes: the digest of the modes.
@@ -93,7 +94,7 @@ class Manifest:
         return self._excluded.fullmatch(name) is not None
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Remove all entries from the index."""
         self._entries = {}
         self.left_out = {}
         self._unreadable = set()
@@ -109,9 +110,9 @@ class Manifest:
             above = waiting.pop()
             if not os.access(self._full_path(above), os.W_OK | os.X_OK) and os.path.isdir(self._full_path(above)):
                 self._unwritable.add(above or b".")
-            for name, status in self._list(above):
+            for name, status in self._list_directory(above):
                 path = above + b"/" + name if above else name
-                if self._record(path, status, former.get(path)):
+                if self._record_path(path, status, former.get(path)):
                     waiting.append(path)
 
     def update(self, paths: set[bytes]) -> set[bytes]:
@@ -121,24 +122,24 @@ class Manifest:
             before = self._entries.pop(path, None)
             self.left_out.pop(path, None)
             self._unreadable.discard(path)
-            with contextlib.suppress(OSError):  # deleted meanwhile
-                self._record(path, os.stat(self._full_path(path), follow_symlinks=False), None)
+            with contextlib.suppress(OSError):  # the directory was deleted during the scan
+                self._record_path(path, os.stat(self._full_path(path), follow_symlinks=False), None)
             after = self._entries.get(path)
             if (before and before.content) != (after and after.content):
                 changed.add(path)
         return changed
 
-    def complete(self, paths: set[bytes]) -> set[bytes]:
+    def select_complete_paths(self, paths: set[bytes]) -> set[bytes]:
         """Return the new paths that expect no write: hard links, symlinks and special files."""
         finished = set()
         for path in paths:
-            with contextlib.suppress(OSError):  # deleted meanwhile
+            with contextlib.suppress(OSError):  # the entry was deleted during the scan
                 status = os.stat(self._full_path(path), follow_symlinks=False)
                 if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
                     finished.add(path)
         return finished
 
-    def has(self, path: bytes) -> bool:
+    def has_path(self, path: bytes) -> bool:
         """Return whether there is a file or directory at a path."""
         return path in self._entries
 
@@ -150,7 +151,7 @@ class Manifest:
         """Return the mode that the copy of each known path should have."""
         return {path: self._entries[path].mode for path in paths if path in self._entries}
 
-    def stamps(self) -> dict[bytes, Stamp]:
+    def stamps(self) -> dict[bytes, FileStamp]:
         """Return the stamps of the files that could be read."""
         entries = self._entries.items()
         return {path: entry.stamp for path, entry in entries if entry.stamp and path not in self._unreadable}
@@ -163,14 +164,14 @@ class Manifest:
         """Return whether a known file's stamp has changed since the last scan."""
         entry = self._entries.get(path)
         try:
-            return bool(entry and entry.stamp and entry.stamp != stamp_of(os.lstat(self._full_path(path))))
+            return bool(entry and entry.stamp and entry.stamp != make_file_stamp(os.lstat(self._full_path(path))))
         except OSError:  # inotify reports deletions
             return False
 
     def summary(self, replicated: Mapping[str, str] | None = None) -> Summary:
         """Summarise the last scan. ``replicated`` has the real path of each tree, by name."""
         contents = hashlib.sha256()
-        modes = bytearray()  # in the order of the names
+        modes = bytearray()  # the digest covers the entries in name order
         counted = {b""}
         files = size = 0
         for path, entry in sorted(self._entries.items()):
@@ -179,31 +180,32 @@ class Manifest:
                 modes.append(entry.mode & 0xFF)
                 files += 1
                 size += entry.size
-                while (path := path.rpartition(b"/")[0]) not in counted:  # a directory counts with its first file
+                # A directory enters the digest only together with its first file.
+                while (path := path.rpartition(b"/")[0]) not in counted:
                     counted.add(path)
                     modes.extend(mode & 0xFF for mode in self.modes([path]).values())
-        unprotected, links = self._classify_left_out(replicated or {})
+        unprotected, links = self._classify_uncopied_paths(replicated or {})
         return Summary(
             digest=contents.hexdigest(),
             files=files,
             size=size,
             left_out=len(self.left_out),
-            unreadable=_examples(self._unreadable),
+            unreadable=_pick_example_paths(self._unreadable),
             unreadable_count=len(self._unreadable),
             modes=hashlib.sha256(modes).hexdigest(),
-            unwritable=_examples(self._unwritable),
-            unprotected=_examples(unprotected),
+            unwritable=_pick_example_paths(self._unwritable),
+            unprotected=_pick_example_paths(unprotected),
             links=tuple(links),
         )
 
-    def _classify_left_out(self, replicated: Mapping[str, str]) -> tuple[list[bytes], list[tuple[str, str]]]:
-        """Return the paths whose data no copy is known to have, and the links to compare with the peer's."""
+    def _classify_uncopied_paths(self, replicated: Mapping[str, str]) -> tuple[list[bytes], list[tuple[str, str]]]:
+        """Sort the uncopied paths into those whose data may exist only here, and links to compare with the peer's."""
         unprotected: list[bytes] = []
         links: list[tuple[str, str]] = []
         for path, target in sorted(self.left_out.items()):
             if not _may_hold_data(target):
                 continue
-            place = _common_place(target, replicated) if os.path.islink(self._full_path(path)) else ""
+            place = _to_portable_name(target, replicated) if os.path.islink(self._full_path(path)) else ""
             if place and len(links) < MAX_LINKS:
                 links.append((printable_path(path), hashlib.sha256(path + b"\0" + os.fsencode(place)).hexdigest()[:16]))
             else:
@@ -213,7 +215,7 @@ class Manifest:
     def _full_path(self, path: bytes) -> bytes:
         return self._root + b"/" + path if path else self._root
 
-    def _list(self, directory: bytes) -> Iterator[tuple[bytes, os.stat_result]]:
+    def _list_directory(self, directory: bytes) -> Iterator[tuple[bytes, os.stat_result]]:
         try:
             with os.scandir(self._full_path(directory)) as entries:
                 for entry in entries:
@@ -227,31 +229,33 @@ class Manifest:
         except OSError:
             self._unreadable.add(directory or b".")
 
-    def _record(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
+    def _record_path(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
         """Record a path; return whether it is a directory."""
         if stat.S_ISDIR(status.st_mode):
-            self._entries[path] = _Entry(_DIRECTORY, copy_mode(status.st_mode))
+            self._entries[path] = _Entry(_DIRECTORY, compute_copy_mode(status.st_mode))
             self.directories.add(path)
             return True
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
             self.left_out[path] = os.fsdecode(os.path.realpath(self._full_path(path)))
             return False
-        stamp = stamp_of(status)
-        if former is not None and former.sure and former.stamp == stamp:
+        stamp = make_file_stamp(status)
+        if former is not None and former.is_stamp_reliable and former.stamp == stamp:
             self._entries[path] = former
             return False
         try:
-            content = self._digest(path)
+            content = self._hash_file(path)
         except FileNotFoundError:
             return False
         except OSError:
             self._unreadable.add(path)
             content = b"?"
-        sure = time.time_ns() - status.st_ctime_ns > _TIMESTAMP_RESOLUTION_NS
-        self._entries[path] = _Entry(content, copy_mode(status.st_mode), status.st_size, stamp, sure)
+        is_stamp_reliable = time.time_ns() - status.st_ctime_ns > _TIMESTAMP_RESOLUTION_NS
+        self._entries[path] = _Entry(
+            content, compute_copy_mode(status.st_mode), status.st_size, stamp, is_stamp_reliable
+        )
         return False
 
-    def _digest(self, path: bytes) -> bytes:
+    def _hash_file(self, path: bytes) -> bytes:
         digest = hashlib.sha256()
         descriptor = os.open(self._full_path(path), os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
@@ -262,25 +266,26 @@ class Manifest:
         return b"f" + digest.digest()
 
 
-def stamp_of(status: os.stat_result) -> Stamp:
-    return Stamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+def make_file_stamp(status: os.stat_result) -> FileStamp:
+    return FileStamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
 
 def _may_hold_data(path: str) -> bool:
     try:
         mode = os.stat(path).st_mode
     except OSError as error:
-        return isinstance(error, PermissionError)  # the web app may enter where the agent may not
+        # The web app may have access to a directory that the agent cannot enter.
+        return isinstance(error, PermissionError)
     return stat.S_ISDIR(mode) or stat.S_ISREG(mode)
 
 
-def _common_place(path: str, replicated: Mapping[str, str]) -> str:
-    """Return a name for a real path that is the same on both gateways; "" if only this one has it."""
+def _to_portable_name(path: str, replicated: Mapping[str, str]) -> str:
+    """Return a name for a real path that means the same on both gateways; "" if the path exists only on this one."""
     for name, directory in replicated.items():
         if is_below(path, directory):
             return name + path.removeprefix(directory)
     return path if is_system_path(path) else ""
 
 
-def _examples(paths: Iterable[bytes]) -> tuple[str, ...]:
+def _pick_example_paths(paths: Iterable[bytes]) -> tuple[str, ...]:
     return tuple(map(printable_path, sorted(paths)[:_EXAMPLES]))

@@ -14,13 +14,13 @@ from contextlib import contextmanager, suppress
 
 from .config import TEMPORARY
 
-#: The same rule as :func:`copy_mode`, for the files that rsync creates.
+#: The same rule as :func:`compute_copy_mode`, for the files that rsync creates.
 RSYNC_CHMOD = "ug+rwX,o-w"
 _NEW = b".hsmx-new"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
-def copy_mode(mode: int) -> int:
+def compute_copy_mode(mode: int) -> int:
     """Return the permission bits of a copy, given the original's ``st_mode``."""
     executable = stat.S_ISDIR(mode) or mode & 0o111
     return (0o770 if executable else 0o660) | mode & 0o005
@@ -32,18 +32,18 @@ def apply_mode(root: str, path: bytes, original: int) -> bool:
     :param original: the ``st_mode`` on the active gateway.
     :raises OSError: the mode cannot be set.
     """
-    wanted = copy_mode(original)
+    wanted = compute_copy_mode(original)
     *parents, name = path.split(b"/")
-    with _directory(root, parents) as parent, _opened(name, os.O_PATH | os.O_NOFOLLOW, parent) as entry:
+    with _open_subdirectory(root, parents) as parent, _open_at(name, os.O_PATH | os.O_NOFOLLOW, parent) as entry:
         status = os.fstat(entry)
         if stat.S_IFMT(status.st_mode) != stat.S_IFMT(original):
-            return False  # the transfer replaces it
+            return False  # the file type differs, so the transfer replaces the entry
         is_own = status.st_uid == os.geteuid()
-        if (status.st_mode & 0o777 if is_own else copy_mode(status.st_mode)) == wanted:
+        if (status.st_mode & 0o777 if is_own else compute_copy_mode(status.st_mode)) == wanted:
             return False
         try:
-            os.chmod(f"/proc/self/fd/{entry}", wanted | _kept_bits(status.st_mode))
-        except PermissionError:  # the web app made it while this gateway was active, or setgid is forbidden
+            os.chmod(f"/proc/self/fd/{entry}", wanted | _get_preserved_bits(status.st_mode))
+        except PermissionError:  # the web app created the entry while this gateway was active, or setgid is forbidden
             if stat.S_ISDIR(status.st_mode):
                 _recreate_directory(parent, name, wanted)
             else:
@@ -51,14 +51,14 @@ def apply_mode(root: str, path: bytes, original: int) -> bool:
     return True
 
 
-def _kept_bits(mode: int) -> int:
-    """A directory keeps its setgid bit, which gives the web app's new files a group that the agent may read."""
+def _get_preserved_bits(mode: int) -> int:
+    """Return the mode bits to preserve: a directory's setgid bit, which lets the agent read the web app's new files."""
     return mode & stat.S_ISGID if stat.S_ISDIR(mode) else 0
 
 
 def _recreate_file(root: str, parent: int, name: bytes, mode: int) -> None:
     with (
-        _directory(root, [TEMPORARY.encode()]) as temporary,
+        _open_subdirectory(root, [TEMPORARY.encode()]) as temporary,
         open(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=parent), "rb") as former,
         open(os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=temporary), "wb") as copy,
     ):
@@ -73,11 +73,11 @@ def _recreate_file(root: str, parent: int, name: bytes, mode: int) -> None:
 
 def _recreate_directory(parent: int, name: bytes, mode: int) -> None:
     """Move a directory's entries into a new one, which inherits setgid and ACLs from the parent."""
-    with _opened(name, _DIRECTORY, parent) as former:
+    with _open_at(name, _DIRECTORY, parent) as former:
         os.mkdir(name + _NEW, mode, dir_fd=parent)
-        with _opened(name + _NEW, _DIRECTORY, parent) as new:
+        with _open_at(name + _NEW, _DIRECTORY, parent) as new:
             try:
-                if os.fstat(new).st_mode & 0o777 != mode:  # a default ACL has masked it
+                if os.fstat(new).st_mode & 0o777 != mode:  # a default ACL may have masked the mode
                     os.chmod(new, mode)
                 _move_entries(former, new)
                 os.rename(name + _NEW, name, src_dir_fd=parent, dst_dir_fd=parent)
@@ -94,7 +94,7 @@ def _move_entries(source: int, target: int) -> None:
 
 
 @contextmanager
-def _opened(name: bytes, flags: int, parent: int) -> Iterator[int]:
+def _open_at(name: bytes, flags: int, parent: int) -> Iterator[int]:
     descriptor = os.open(name, flags, dir_fd=parent)
     try:
         yield descriptor
@@ -103,7 +103,7 @@ def _opened(name: bytes, flags: int, parent: int) -> Iterator[int]:
 
 
 @contextmanager
-def _directory(root: str, names: list[bytes]) -> Iterator[int]:
+def _open_subdirectory(root: str, names: list[bytes]) -> Iterator[int]:
     """Open a subdirectory step by step, because the web app could replace any step with a link."""
     descriptor = os.open(root, _DIRECTORY)
     try:

@@ -17,9 +17,11 @@ from .worker_api import FILE_SYNC, FileSyncSetup
 
 #: Timeout of a step, s; less than the orchestrator allows.
 STEP_TIMEOUT_S = 0.45
-#: Timeout before the addresses are set, s. Guests are offline, and their logins are loaded next.
+#: The timeout of the step before the shared addresses are added, s. Guests are offline meanwhile, and their logins are
+#: loaded next.
 ACTIVATION_TIMEOUT_S = 0.1
-#: So much of a handover's time is left for conntrackd, s. If the addresses go before its step, connections break.
+#: The part of a handover's time that is reserved for conntrackd, s. Connections break if the addresses are removed
+#: before its step.
 CONNTRACK_RESERVE_S = 0.25
 
 
@@ -37,16 +39,16 @@ class FileSync(Participant):
         self._socket = read(FileSyncSetup, data).socket
 
     def before_active(self) -> None:
-        """End all copying: a file that is replaced after a service has opened it would get none of its writes."""
+        """Stop all copying. Replacing a file that a service has already opened would lose that service's writes."""
         self._request_step(b"before_active", ACTIVATION_TIMEOUT_S)
 
     def before_passive(self) -> None:
-        """The services have ended: let their last writes reach the other gateway."""
+        """Wait for the last writes of the stopped services to reach the peer."""
         left_s = self._transition.at + BEFORE_STAGE_TIMEOUT_S - CONNTRACK_RESERVE_S - boot_time_s()
         self._request_step(b"before_passive", max(0.0, min(STEP_TIMEOUT_S, left_s)))
 
     def after_active(self) -> None:
-        """The addresses wait no more: make sure that copying has ended before most services start."""
+        """Make sure that copying has stopped before most services start. The shared addresses are already up."""
         self._request_step(b"before_active", STEP_TIMEOUT_S)
 
     def _request_step(self, step: bytes, limit_s: float) -> None:

@@ -10,31 +10,35 @@ from typing import Annotated, TypedDict
 from ..core.rpc.request import PeerRequest
 from ..core.values import between, matches, max_length
 from ..errors import RequestRefused
-from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_inside
-from .ssh import public_key
+from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_safe_relative_path
+from .ssh import parse_public_key
 
 
 def _read_key(text: object) -> str:
     try:
-        return public_key(text)
+        return parse_public_key(text)
     except RequestRefused:
         raise ValueError("expected an ssh public key") from None
 
 
 def _read_paths(paths: object) -> list[str] | None:
-    """A path outside its tree stands for the whole tree."""
-    return paths if isinstance(paths, list) and len(paths) <= MAX_PATHS and all(map(is_inside, paths)) else None
+    """Parse the changed paths. A path outside its tree is treated as a change of the whole tree."""
+    return (
+        paths
+        if isinstance(paths, list) and len(paths) <= MAX_PATHS and all(map(is_safe_relative_path, paths))
+        else None
+    )
 
 
 _TreeName = Annotated[str, max_length(32)]
-#: Empty if the tree cannot be read.
+#: A tree's digest. It is empty if the tree cannot be read.
 _Digest = Annotated[str, matches("([0-9a-f]{64})?")]
 _Digests = Annotated[dict[_TreeName, _Digest], max_length(MAX_TREES)]
 _DeletionCounts = Annotated[Mapping[_TreeName, Annotated[int, between(1, 2**31 - 1)]], max_length(MAX_TREES)]
 
 
 class Credentials(TypedDict):
-    """What the other gateway needs to pull from this one, and to let it pull."""
+    """The keys and the secret that the gateways exchange to pull files from each other."""
 
     key: Annotated[str, _read_key]
     host_key: Annotated[str, lambda key: _read_key(key) if key else ""]
@@ -89,6 +93,6 @@ class PullChanges(PeerRequest[None], name="files_changed", timeout_s=3.0):
     """Have the passive gateway pull files that have changed."""
 
     incarnation: Annotated[str, max_length(64)]  #: identifies the worker that counts ``revision``
-    revision: int  #: a gap means that a request was lost
+    revision: int  #: numbers the requests; a gap means that a request was lost
     #: The changed paths; None: the whole tree.
     trees: Annotated[dict[_TreeName, Annotated[list[str] | None, _read_paths]], max_length(MAX_TREES)]

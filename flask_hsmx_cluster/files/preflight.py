@@ -14,7 +14,7 @@ from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
 from .config import Files, Tree, compile_exclusions, declared_files
-from .ssh import public_key
+from .ssh import parse_public_key
 from .sync_state import ACCESS_REMEDY
 
 #: Counting stops at this number of files, so that it takes a second or so.
@@ -42,7 +42,7 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 Sentence("Install %(package)s.", package=package),
                 blocking=False,
             )
-    if obstacle := login_problem(config.state_dir, host_key(files)):
+    if obstacle := find_login_problem(config.state_dir, host_key(files)):
         yield Finding(
             "files_login",
             Sentence(
@@ -88,12 +88,12 @@ def _list_files(tree: Tree) -> Iterator[bytes]:
 def host_key(files: Files) -> str:
     """Return the local sshd's public host key, or ""."""
     try:
-        return public_key(Path(files.ssh_host_key).read_text())
+        return parse_public_key(Path(files.ssh_host_key).read_text())
     except (OSError, ValueError, RequestRefused):
         return ""
 
 
-def login_problem(state_dir: str, key: str) -> str:
+def find_login_problem(state_dir: str, key: str) -> str:
     """Return why an ssh login as the agent's user would fail, or "". ``key`` comes from :func:`host_key`."""
     if not key:
         return Sentence("sshd has no readable host key")

@@ -6,7 +6,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.rpc.worker_process import RESTARTS, WorkerDown, WorkerProcess
 
 
-class FilesDown(WorkerDown):
+class FilesWorkerDown(WorkerDown):
     code = "files_down"
 
 
@@ -16,4 +16,4 @@ class FilesProcess(WorkerProcess):
     MODULE = "flask_hsmx_cluster.files"
     NAME = WHAT = Sentence("The file replication process")
     LOOK = RESTARTS
-    Down = FilesDown
+    Down = FilesWorkerDown

@@ -12,13 +12,13 @@ from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
 from .sync_state import RECENT_CHANGE_AGE_S
 
-#: A change may take this long to arrive, s.
+#: The maximum time for a change to reach the passive gateway, s.
 MAX_LAG_S = 3.0
-#: A directory without a pass for this long gets an empty one at the next comparison, s.
+#: After this long without a pass, the next comparison starts an empty pass to test the connection, s.
 PROBE_AGE_S = 20.0
 #: A directory whose digests never match is given a full pass after this time, s.
 FULL_PASS_AGE_S = 10.0
-#: Two comparisons, with one more to spare, s.
+#: The maximum age of the proof, s: two comparison intervals, and one more as a margin.
 MAX_AGE_S = 50.0
 #: Back-off after a pass that failed or was incomplete, s: first and longest wait.
 RETRY_INTERVAL_S = 0.5
@@ -47,8 +47,11 @@ class Comparison:
     complete: bool = False
 
 
-class Evidence:
-    """What was observed of one directory since this gateway became passive. Times are boot times, s."""
+class SyncEvidence:
+    """The comparisons and changes recorded for one directory since this gateway became passive.
+
+    Times are boot times, s.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -60,27 +63,27 @@ class Evidence:
     def record_change(self, now: float) -> None:
         """Record that the active gateway has reported a change."""
         self._reported_at = now
-        self.record_doubt(now)
+        self.record_possible_difference(now)
 
-    def record_doubt(self, now: float) -> None:
+    def record_possible_difference(self, now: float) -> None:
         """Record that the directories are not known to be equal."""
         if self._behind_since is None:
             self._behind_since = now
 
     def record_comparison(self, comparison: Comparison, began_at: float) -> None:
-        """Record a comparison, which knows nothing of changes reported after ``began_at``."""
+        """Record a comparison. It does not cover changes that were reported after ``began_at``."""
         self._last = comparison
         if not comparison.declared or (comparison.equal and not comparison.unreadable):
             self._behind_since = self._reported_at if comparison.declared and self._reported_at > began_at else None
             self._full_pass_at = began_at
             return
-        self.record_doubt(began_at)
+        self.record_possible_difference(began_at)
         keeps_up = comparison.complete and not comparison.unreadable and self._changed_recently(began_at)
         if keeps_up and comparison.pulled_at is not None:
             self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
 
     def claim_full_pass(self, now: float) -> bool:
-        """Return whether the proof needs a full pass now, and count it as begun."""
+        """Return whether the proof needs a full pass now. If so, record the pass as started."""
         last = self._last
         if last is None or not last.declared:
             return False
@@ -116,7 +119,7 @@ class Evidence:
         if last is None:
             return Proof(key, subject, False, Sentence("Directory %(name)s has not been compared yet.", name=name))
         observed_at = last.at if last.pulled_at is None or not last.declared else min(last.at, last.pulled_at)
-        fault = self._fault(last, now)
+        fault = self._find_fault(last, now)
         if fault:
             text = fault
         elif last.declared:
@@ -125,7 +128,7 @@ class Evidence:
             text = Sentence("The active gateway does not declare the directory %(name)s.", name=name)
         return Proof(key, subject, not fault, text, observed_at, MAX_AGE_S)
 
-    def _fault(self, last: Comparison, now: float) -> str:
+    def _find_fault(self, last: Comparison, now: float) -> str:
         if not last.declared:
             return ""  # a firmware upgrade may add a directory, and needs a failover
         if last.fault:

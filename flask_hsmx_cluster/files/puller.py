@@ -21,9 +21,9 @@ from ..core.linux.clock import boot_time_s
 from ..core.values import write
 from ..errors import ClusterError, cause_of
 from . import dry_run
-from .archive import Archive, private_directory
+from .archive import Archive, create_private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree
-from .manifest import Stamp
+from .manifest import FileStamp
 from .modes import apply_mode
 from .rsync import Source, pull
 from .state_files import StateFiles
@@ -55,7 +55,7 @@ class SourceUnreachable(ClusterError):
     """The peer is unreachable over this link, or the connection was lost."""
 
 
-class Stopped(ClusterError):
+class PassAborted(ClusterError):
     """The pass was aborted because this gateway is no longer passive."""
 
 
@@ -88,7 +88,7 @@ class PullResult:
     host: str = ""
 
     def carry_over(self, former: PullResult | None) -> None:
-        """Carry over the previous pass's findings that this pass did not check."""
+        """Copy from the previous pass's result the fields that this pass did not check."""
         if former is None:
             return
         if not self.whole:
@@ -134,7 +134,8 @@ class Puller:
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        self._queued: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
+        # The queued passes by (tree, is a full pass), oldest first.
+        self._queued: dict[tuple[str, bool], set[str] | None] = {}
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
         self._complete: set[str] = set()  # the last full pass left nothing out, and no pass has failed since
@@ -159,7 +160,7 @@ class Puller:
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
-                    # outdated by the role change
+                    # a role change has made these outdated
                     result.asks = 0
                     result.error = ""
                     result.remedy = ""
@@ -190,7 +191,7 @@ class Puller:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
-                # Named files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
+                # Reported files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
                 paths = merge_paths(self._queued.get((name, False), set()), trees[name])
                 self._queued[name, paths is None] = paths
                 if repair:
@@ -202,7 +203,7 @@ class Puller:
         with self._lock:
             self._allowed[name] = deletions
 
-    def confirm(self, name: str, stamps: Mapping[bytes, Stamp]) -> None:
+    def confirm(self, name: str, stamps: Mapping[bytes, FileStamp]) -> None:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
             if self._passive and name in self._archives:
@@ -223,12 +224,12 @@ class Puller:
             try:
                 self._run_pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
-            except Stopped:
+            except PassAborted:
                 result.whole = False  # incomplete, but not an error
             except ClusterError as error:
                 result.error = error.message
                 result.remedy = error.remedy
-            except Exception as error:  # the next one may succeed
+            except Exception as error:  # keep the thread alive: the next pass may succeed
                 log.exception("A pass of %s failed", name)
                 result.error = cause_of(error)[:300]
             if result.error or result.partly or result.asks:
@@ -260,7 +261,7 @@ class Puller:
 
     def report(self) -> PullReport:
         with self._lock:
-            progress = next(iter(self._running.values()), None)  # the oldest
+            progress = next(iter(self._running.values()), None)  # the progress of the oldest running pass
             in_full_pass = {name for name, whole in self._queued if whole} | {
                 name for name, run in self._running.items() if run.whole
             }
@@ -280,7 +281,7 @@ class Puller:
         tree = self._state.locate(tree)
         for source in self._sources:
             try:
-                self._prepare(tree)
+                self._prepare_tree(tree)
                 result.host = source.host
                 if paths is None:
                     self._pull_tree(tree, source, repair, result)
@@ -295,25 +296,26 @@ class Puller:
             Sentence("Check its sshd or rsync daemon, and the firewalls."),
         )
 
-    def _prepare(self, tree: Tree) -> None:
+    def _prepare_tree(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
             raise ClusterError(
                 Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
                 joined([Sentence("Create the directory."), ACCESS_REMEDY]),
             )
-        with _writing(tree):
-            for former in private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
+        with _report_write_errors(tree):
+            for former in create_private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
                 former.unlink()
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        # first: the scan writes the rules
+        # wait for the scan first, because the scan writes the filter rules
         local_files = self._file_count(tree.name)
         former = self.results.get(tree.name)
-        files = str(self._state.rules(tree)), str(self._state.protected(tree))
+        files = str(self._state.get_pull_rules_path(tree)), str(self._state.get_protect_rules_path(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
-        mode_problem = self._apply_modes(tree, changes)  # first, so that no new content lands in an open file
+        # Set the modes first, so that no new content lands in a file with too wide a mode.
+        mode_problem = self._apply_modes(tree, changes)
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
         plan = dry_run.planned(changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since})
         _require_space(tree, plan.size)
@@ -336,11 +338,11 @@ class Puller:
         if tree.name not in self._fresh:
             self._record_new_files(tree, plan.coming)
         elif not asks:
-            archive.begin_set()
+            archive.begin_archive_set()
         displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
         archive.forget_changed(tree.path, displaced)
-        self._require_archive_space(tree, archive.own_size(tree.path, displaced))
-        with self._archiving(tree, result) as (holding, received):
+        self._require_archive_space(tree, archive.measure_local_only_size(tree.path, displaced))
+        with self._archive_displaced_files(tree, result) as (holding, received):
             if any(item.update != "." for item in changes):
                 limit = 0 if asks else plan.deletions
                 argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
@@ -358,19 +360,19 @@ class Puller:
                 else:  # approved deletions do not count
                     self._deleted.pop(tree.name, None)
 
-    def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.Item]) -> str:
+    def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
         archive = self._archives[tree.name]
         problem = ""
         for item in (item for item in changes if not item.is_deleted):
             if not self._passive:
-                raise Stopped("ended")
+                raise PassAborted("ended")
             is_replica = archive.is_replica(tree.path, item.path)
             try:
                 if apply_mode(tree.path, item.path, item.mode) and is_replica:
                     archive.record_replica(tree.path, item.path)
             except (FileNotFoundError, NotADirectoryError):
-                continue  # the transfer creates it
+                continue  # the transfer will create the entry
             except OSError as error:
                 path = dry_run.printable_path(item.path)
                 why = cause_of(error)
@@ -379,7 +381,11 @@ class Puller:
 
     def _require_archive_space(self, tree: Tree, size: int) -> None:
         directory = self._state.directory
-        if size and not _same_disk(tree.path, directory) and not dry_run.has_space(size, _free_bytes(str(directory))):
+        if (
+            size
+            and not _is_same_file_system(tree.path, directory)
+            and not dry_run.has_space(size, _get_free_bytes(str(directory)))
+        ):
             raise ClusterError(
                 Sentence(
                     "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
@@ -394,22 +400,25 @@ class Puller:
             )
 
     @contextlib.contextmanager
-    def _archiving(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
-        """Surround a transfer. Yields rsync's backup directory, and a list for the files that have arrived."""
+    def _archive_displaced_files(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
+        """Archive the files that a transfer displaces.
+
+        Yield rsync's backup directory, and a list for the received files.
+        """
         archive = self._archives[tree.name]
         received: list[bytes] = []
-        with _writing(tree):
-            holding = archive.new_holding(tree.path)
+        with _report_write_errors(tree):
+            holding = archive.create_holding_directory(tree.path)
             since_ns = os.stat(holding).st_ctime_ns
         try:
             yield holding, received
         finally:
-            result.aside = archive.empty_holding(tree.path) or result.aside
+            result.aside = archive.archive_displaced_files(tree.path) or result.aside
         for path in received:
             archive.record_replica(tree.path, path, since_ns)
 
-    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.Item]:
-        """Run a dry run while still pulling named files. Return the changes that are left."""
+    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
+        """Run a dry run, and meanwhile keep pulling individually reported files. Return the remaining changes."""
         if tree.name in self._fresh:
             return list(dry_run.items(self._run_rsync(dry, b"", result)))
         key = (tree.name, False)
@@ -421,7 +430,7 @@ class Puller:
                 with self._lock:
                     self._lock.wait_for(lambda: lines.done() or key in self._queued)
                     if tree.name in self._fresh:  # this gateway was active meanwhile
-                        raise Stopped("ended")
+                        raise PassAborted("ended")
                     paths = self._queued.pop(key, None)
                 if paths:
                     began = boot_time_s()
@@ -453,13 +462,13 @@ class Puller:
         self._new[tree.name] = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        files = str(self._state.rules(tree)), str(self._state.protected(tree))
+        files = str(self._state.get_pull_rules_path(tree)), str(self._state.get_protect_rules_path(tree))
         names = sorted(map(os.fsencode, paths))
         if not names:
             _require_space(tree, 0)
         self._record_new_files(tree, names)
         self._archives[tree.name].forget_changed(tree.path, names)
-        with self._archiving(tree, result) as (holding, received):
+        with self._archive_displaced_files(tree, result) as (holding, received):
             argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
             self._transfer(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
@@ -476,7 +485,7 @@ class Puller:
                             received.append(item.path)
                         elif item.is_deleted and not item.is_directory:
                             result.deleted += 1
-        except (SourceUnreachable, Stopped):
+        except (SourceUnreachable, PassAborted):
             raise  # keep partial files for resuming
         except ClusterError:
             _remove_staging(tree)  # partial files would block a full disk
@@ -489,7 +498,7 @@ class Puller:
         progress = self._running[tree.name]
         progress.files = files
         progress.size = size
-        if not dry_run.has_space(0, _free_bytes(tree.path)):
+        if not dry_run.has_space(0, _get_free_bytes(tree.path)):
             raise ClusterError(
                 Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
                 Sentence("Free some disk space."),
@@ -508,13 +517,13 @@ class Puller:
             stdin.seek(0)
             with self._lock:
                 if not self._passive:
-                    raise Stopped("ended")
+                    raise PassAborted("ended")
                 process = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "KILL", "--", *argv],
                     stdin=stdin,
                     stdout=subprocess.PIPE,
                     stderr=errors,
-                    env=_environment(),
+                    env=_build_rsync_environment(),
                     start_new_session=True,
                 )
                 self._processes.add(process)
@@ -530,9 +539,9 @@ class Puller:
                 process.wait()
             errors.seek(0)
             complaints = errors.read(4000)
-        message = _error_text(complaints)
+        message = _extract_error_text(complaints)
         if not self._passive:
-            raise Stopped("ended")
+            raise PassAborted("ended")
         if code in (_PARTIAL, _VANISHED) and result is not None:
             harmless = all(map(_HARMLESS.search, complaints.splitlines()))
             if code == _PARTIAL and not harmless:
@@ -552,10 +561,10 @@ def _kill(process: subprocess.Popen[bytes]) -> None:
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def _environment() -> dict[str, str]:
+def _build_rsync_environment() -> dict[str, str]:
     """Return the environment without ``RSYNC_*`` variables, which would change rsync's behaviour."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("RSYNC_")}
-    return {**kept, "LC_ALL": "C"}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RSYNC_")}
+    return {**environment, "LC_ALL": "C"}
 
 
 def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
@@ -589,13 +598,13 @@ def _read_lines(descriptor: int) -> Iterator[str]:
         yield rest.decode(errors="replace")
 
 
-def _error_text(message: bytes) -> str:
+def _extract_error_text(message: bytes) -> str:
     lines = [line for line in message.decode(errors="replace").splitlines() if line.strip()]
     return printable_only("; ".join(lines))[:400]
 
 
 @contextlib.contextmanager
-def _writing(tree: Tree) -> Iterator[None]:
+def _report_write_errors(tree: Tree) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -605,7 +614,7 @@ def _writing(tree: Tree) -> Iterator[None]:
 
 
 def _require_space(tree: Tree, size: int) -> None:
-    if dry_run.has_space(size, _free_bytes(tree.path)):
+    if dry_run.has_space(size, _get_free_bytes(tree.path)):
         return
     if size:
         text = Sentence(
@@ -616,11 +625,11 @@ def _require_space(tree: Tree, size: int) -> None:
     raise ClusterError(text, Sentence("Free some disk space."))
 
 
-def _same_disk(path: str, other: Path) -> bool:
+def _is_same_file_system(path: str, other: Path) -> bool:
     """Return whether both paths are on one file system, so that a move needs no space."""
     return os.stat(path).st_dev == os.stat(other).st_dev
 
 
-def _free_bytes(path: str) -> int:
+def _get_free_bytes(path: str) -> int:
     usage = os.statvfs(path)
     return usage.f_bavail * usage.f_frsize

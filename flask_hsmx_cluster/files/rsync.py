@@ -32,7 +32,7 @@ _REFUSED = (
     "super",
     "log-file",
 )
-#: I/O timeout.
+#: rsync's I/O timeout, s.
 IO_TIMEOUT_S = 10
 #: Connect timeout, after which the next link is tried.
 CONNECT_TIMEOUT_S = 3
@@ -158,6 +158,6 @@ def pull(
     return [*argv, *source.argv(tree.name), f"{tree.resolved().path}/"]
 
 
-def daemon(rsync: str, configuration: str, address: str, port: int) -> list[str]:
+def build_daemon_command(rsync: str, configuration: str, address: str, port: int) -> list[str]:
     """Return the command of a daemon that listens on one of this gateway's addresses."""
     return [rsync, "--daemon", "--no-detach", f"--config={configuration}", f"--address={address}", f"--port={port}"]

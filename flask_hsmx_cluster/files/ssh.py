@@ -21,7 +21,7 @@ _CONTROL_MORE = 55
 _MAX_SOCKET_PATH = 107
 
 
-def public_key(text: object) -> str:
+def parse_public_key(text: object) -> str:
     """Validate a public key and strip its comment.
 
     :raises RequestRefused: it is invalid.
@@ -34,12 +34,12 @@ def public_key(text: object) -> str:
     return f"{match[1]} {match[2]}"
 
 
-def serve_command(rsync: str, configuration: str) -> str:
+def build_forced_command(rsync: str, configuration: str) -> str:
     """Return the forced command, quoted for a shell."""
     return shlex.join([rsync, "--server", "--daemon", f"--config={configuration}", "."])
 
 
-def authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
+def render_authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
     """Return an ``authorized_keys`` that restricts the peer's key to its addresses and a forced command."""
     if not key or not addresses:
         return ""
@@ -47,13 +47,13 @@ def authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
     return f'restrict,from="{",".join(addresses)}",command="{quoted}" {key} hsmx-cluster\n'
 
 
-def known_hosts(key: str, addresses: Sequence[str], port: int) -> str:
+def render_known_hosts(key: str, addresses: Sequence[str], port: int) -> str:
     """Return a ``known_hosts`` with only the peer's key, for each of its addresses."""
     names = (address if port == 22 else f"[{address}]:{port}" for address in addresses)
     return "".join(f"{name} {key}\n" for name in names) if key else ""
 
 
-def remote_shell(ssh: str, directory: str, port: int, local: str) -> str:
+def build_remote_shell(ssh: str, directory: str, port: int, local: str) -> str:
     """Return rsync's remote shell command.
 
     :param directory: contains the key and ``known_hosts``.

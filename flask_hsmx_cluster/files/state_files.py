@@ -18,20 +18,20 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.logs import Trouble
 from ..errors import ClusterError, cause_of
-from .config import Tree, is_below, path_rules, rsync_rules, unusable_target
+from .config import Tree, build_target_error, is_below, render_exclude_rules, render_path_rules
 from .rsync import USER, serve_text
-from .ssh import authorized_keys, known_hosts, public_key, serve_command
+from .ssh import build_forced_command, parse_public_key, render_authorized_keys, render_known_hosts
 from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
-#: Backups kept per tree.
+#: The maximum number of backups per tree.
 MAX_ARCHIVES = 10
 #: Matches the names of backups. Other entries belong to an administrator and are kept.
 _BACKUP = re.compile(r"\d{6,18}-")
 
 
 class StateFiles:
-    """Locates and writes the state files. Only the agent's user can read them.
+    """Locates and writes the keys, rules and configuration of ssh and rsync. Only the agent's user can read them.
 
     :param state_dir: also the home directory of the agent's user, in which sshd finds ``authorized_keys``.
     """
@@ -42,7 +42,7 @@ class StateFiles:
         self.key = self.directory / "key"
         self.password = self.directory / "password"
         self._secret = self.directory / "secret"
-        self._unwritten: dict[str, Trouble] = {}  # by tree; the write is retried at every change
+        self._unwritten: dict[str, Trouble] = {}  # write errors by tree; the write is retried at every change
         self._lock = threading.Lock()  # held while rsync's configuration is written
         self._trees: Sequence[Tree] = ()
         self._hosts: Sequence[str] = ()
@@ -53,27 +53,27 @@ class StateFiles:
         :raises ClusterError: a link leads to a system directory, the state directory or another tree.
         """
         real = tree.resolved()
-        if real.path == tree.path:  # the configuration was checked
+        if real.path == tree.path:  # a path without links was validated with the configuration
             return real
         home = os.path.realpath(self.home)
         others = (os.path.realpath(other.path) for other in self._trees if other.name != tree.name)
         if is_below(home, real.path) or any(is_below(real.path, taken) for taken in (home, *others)):
-            raise unusable_target(real)
+            raise build_target_error(real)
         return real
 
-    def real_paths(self) -> dict[str, str]:
-        """Return where the trees are, by name."""
+    def resolve_tree_paths(self) -> dict[str, str]:
+        """Return the real path of each tree, by name."""
         return {tree.name: os.path.realpath(tree.path) for tree in self._trees}
 
-    def rules(self, tree: Tree) -> Path:
+    def get_pull_rules_path(self, tree: Tree) -> Path:
         """Return the exclude file for pulling a tree."""
         return self.directory / f"{tree.name}.rules"
 
-    def served(self, tree: Tree) -> Path:
+    def get_serve_rules_path(self, tree: Tree) -> Path:
         """Return the exclude file for serving a tree."""
         return self.directory / f"{tree.name}.served"
 
-    def protected(self, tree: Tree) -> Path:
+    def get_protect_rules_path(self, tree: Tree) -> Path:
         """Return the filter file that protects uncopied paths from deletion."""
         return self.directory / f"{tree.name}.protected"
 
@@ -87,16 +87,18 @@ class StateFiles:
             tree.name, Trouble(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
         )
         try:
-            _write(self.protected(tree), path_rules(paths, b"P"))
-            _write(self.served(tree), rsync_rules(tree.exclude).encode() + path_rules(paths))
+            _write(self.get_protect_rules_path(tree), render_path_rules(paths, b"P"))
+            _write(
+                self.get_serve_rules_path(tree), render_exclude_rules(tree.exclude).encode() + render_path_rules(paths)
+            )
         except OSError as error:
             trouble.failed(f"The filter rules of {tree.name} cannot be written, so nothing is copied: {error}")
-            for file in (self.protected(tree), self.served(tree)):
+            for file in (self.get_protect_rules_path(tree), self.get_serve_rules_path(tree)):
                 file.unlink(missing_ok=True)
         else:
             trouble.over()
 
-    def serve_configuration(self, listening: bool) -> Path:
+    def get_rsyncd_config_path(self, listening: bool) -> Path:
         return self.directory / ("daemon.conf" if listening else "ssh.conf")
 
     def make_keys(self) -> tuple[str, str]:
@@ -110,7 +112,7 @@ class StateFiles:
             self._make_key()
         if not self._secret.exists():
             _write(self._secret, secrets.token_hex(24))
-        return public_key(self.key.with_suffix(".pub").read_text()), self._secret.read_text()
+        return parse_public_key(self.key.with_suffix(".pub").read_text()), self._secret.read_text()
 
     def _make_key(self) -> None:
         argv = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "hsmx-cluster", "-f", str(self.key)]
@@ -131,37 +133,39 @@ class StateFiles:
     def write(self, trees: Sequence[Tree], peer: PeerKeys, ssh_port: int, over_ssh: bool, rsync: str) -> None:
         """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""
         for tree in trees:
-            never = rsync_rules(tree.exclude)
-            _write(self.rules(tree), never)
-            if (former := self.served(tree)).exists() and not former.read_bytes().startswith(never.encode()):
+            never = render_exclude_rules(tree.exclude)
+            _write(self.get_pull_rules_path(tree), never)
+            if (former := self.get_serve_rules_path(tree)).exists() and not former.read_bytes().startswith(
+                never.encode()
+            ):
                 former.unlink()  # the exclusions have changed
         self._trees = trees
         self._hosts = peer.addresses
-        self.write_serve_configurations()
+        self.write_rsyncd_configs()
         _write(self.directory / "secrets", f"{USER}:{self._secret.read_text()}\n")
         _write(self.password, f"{peer.secret}\n")
-        _write(self.directory / "known_hosts", known_hosts(peer.host_key, peer.addresses, ssh_port))
-        command = serve_command(rsync, str(self.serve_configuration(False)))
+        _write(self.directory / "known_hosts", render_known_hosts(peer.host_key, peer.addresses, ssh_port))
+        command = build_forced_command(rsync, str(self.get_rsyncd_config_path(False)))
         (self.home / ".ssh").mkdir(mode=0o700, exist_ok=True)
         _write(
             self.home / ".ssh" / "authorized_keys",
-            authorized_keys(peer.key, peer.addresses, command) if over_ssh else "",
+            render_authorized_keys(peer.key, peer.addresses, command) if over_ssh else "",
         )
 
-    def write_serve_configurations(self) -> None:
-        """Tell rsync where the trees are now. It reads that for each connection."""
+    def write_rsyncd_configs(self) -> None:
+        """Write the trees' current paths to rsync's configuration, which rsync rereads for each connection."""
         with self._lock:
             trees = []
             for tree in self._trees:
-                with contextlib.suppress(ClusterError):  # it is not served, and its tracker reports why
+                with contextlib.suppress(ClusterError):  # the tree is not served, and its tracker reports why
                     trees.append(self.locate(tree))
-            served = {tree.name: str(self.served(tree)) for tree in trees}
+            served = {tree.name: str(self.get_serve_rules_path(tree)) for tree in trees}
             for listening in (False, True):
                 lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
                 secret = str(self.directory / "secrets") if listening else ""
-                _write(self.serve_configuration(listening), serve_text(trees, served, self._hosts, lock, secret))
+                _write(self.get_rsyncd_config_path(listening), serve_text(trees, served, self._hosts, lock, secret))
 
-    def forget(self) -> None:
+    def revoke_access(self) -> None:
         """Revoke access and delete the keys after leaving the cluster. Backups are kept."""
         with contextlib.suppress(FileNotFoundError):
             (self.home / ".ssh" / "authorized_keys").unlink()
@@ -169,23 +173,23 @@ class StateFiles:
             if path.is_file():
                 path.unlink()
 
-    def new_backup(self, tree: str) -> Path:
+    def choose_backup_path(self, tree: str) -> Path:
         """Return the path for a new backup directory. Backups are numbered, since the wall clock may go back."""
         (self.directory / "aside" / tree).mkdir(mode=0o700, parents=True, exist_ok=True)
-        number = max((_number(former) for former in self._backups(tree)), default=0) + 1
+        number = max((_parse_backup_number(former) for former in self._list_backups(tree)), default=0) + 1
         time_of_day = time.strftime("%Y-%m-%dT%H.%M.%SZ", time.gmtime())
         return self.directory / "aside" / tree / f"{number:06}-{time_of_day}"
 
     def prune_backups(self, tree: str) -> None:
         """Delete a tree's oldest backups beyond the limit."""
-        for former in sorted(self._backups(tree), key=_number)[:-MAX_ARCHIVES]:
+        for former in sorted(self._list_backups(tree), key=_parse_backup_number)[:-MAX_ARCHIVES]:
             shutil.rmtree(former, ignore_errors=True)
 
-    def _backups(self, tree: str) -> list[Path]:
+    def _list_backups(self, tree: str) -> list[Path]:
         return [path for path in (self.directory / "aside" / tree).iterdir() if _BACKUP.match(path.name)]
 
 
-def _number(backup: Path) -> int:
+def _parse_backup_number(backup: Path) -> int:
     return int(backup.name.partition("-")[0])
 
 

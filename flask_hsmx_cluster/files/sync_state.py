@@ -77,7 +77,7 @@ class SyncState:
         return self._equal.get(name, False)
 
     def differs_since(self, name: str) -> float:
-        """Return since when a tree differs, boot time in s; infinity: it does not."""
+        """Return the boot time since which a tree differs, s; infinity if the tree does not differ."""
         return self._differs_since.get(name, float("inf"))
 
     def synchronised_at(self, name: str) -> str:
@@ -85,7 +85,7 @@ class SyncState:
         return self._synchronised_at.get(name, "")
 
     def claim_pull(self, name: str, now: float) -> bool:
-        """Return whether it is time to pull a tree that differs once more, and count it as pulled."""
+        """Return whether a tree that still differs is due for another pull. If so, record the pull as started."""
         pulled_at = self._pulled_at.get(name, float("-inf"))
         changed_recently = now - self._reported_at.get(name, float("-inf")) < RECENT_CHANGE_AGE_S
         if now - pulled_at < PULL_RETRY_INTERVAL_S or (
@@ -96,7 +96,7 @@ class SyncState:
         return True
 
 
-def tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:
+def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:
     """Return the status of a tree.
 
     Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
@@ -150,11 +150,11 @@ def tree_status(name: str, path: str, role: str, sync_state: SyncState, now: flo
         "error": error if passive else "",
         "remedy": remedy if passive else "",
         "aside": result.get("aside", "") if passive else "",
-        "last": _last_pass(result, now) if passive and result.get("at") else None,
+        "last": _summarise_last_pass(result, now) if passive and result.get("at") else None,
     }
 
 
-def _last_pass(result: PullResultJson, now: float) -> LastPass:
+def _summarise_last_pass(result: PullResultJson, now: float) -> LastPass:
     return {
         "ago_s": round(now - result["at"], 1),
         "seconds": round(result["seconds"], 3),

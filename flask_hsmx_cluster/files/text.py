@@ -15,7 +15,7 @@ from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 
 @dataclass(frozen=True)
-class DeletionQuestion:
+class PendingDeletions:
     """Deletions that await approval.
 
     :param name: the tree's name; ``text``: the question; ``examples``: some of the affected paths.
@@ -31,7 +31,7 @@ class FilesSummary:
     """The status of file replication as text.
 
     :param remedy: what to do; may be empty.
-    :param done: files that have arrived, of ``total``, while they are copied, else None.
+    :param done: the number of files received, out of ``total``; None unless files are being copied.
     :param progress: how far the copy is, in words; may be empty.
     :param passive: this gateway pulls.
     """
@@ -40,7 +40,7 @@ class FilesSummary:
     text: str
     remedy: str
     rows: tuple[Row, ...]
-    questions: tuple[DeletionQuestion, ...]
+    questions: tuple[PendingDeletions, ...]
     done: int | None
     total: int
     progress: str
@@ -65,7 +65,7 @@ def describe(status: Status) -> FilesSummary | None:
         text,
         remedy,
         tuple(_describe_tree(tree, peer) for tree in trees),
-        tuple(_list_questions(trees, peer)),
+        tuple(_list_pending_approvals(trees, peer)),
         progress["files"] if progress else None,
         progress["of_files"] if progress else 0,
         _describe_progress(progress) if progress and progress["of_files"] else "",
@@ -130,7 +130,7 @@ def _describe_tree(tree: TreeStatus, peer: str) -> Row:
     return Row(kind, tree["name"], text)
 
 
-def _list_questions(trees: list[TreeStatus], peer: str) -> Iterator[DeletionQuestion]:
+def _list_pending_approvals(trees: list[TreeStatus], peer: str) -> Iterator[PendingDeletions]:
     for tree in trees:
         if tree["asks"] and tree["state"] != "asks_there":
             text = _(
@@ -142,7 +142,7 @@ def _list_questions(trees: list[TreeStatus], peer: str) -> Iterator[DeletionQues
                 all=number(tree["of"]),
                 name=tree["name"],
             )
-            yield DeletionQuestion(tree["name"], text, tuple(tree["examples"]))
+            yield PendingDeletions(tree["name"], text, tuple(tree["examples"]))
 
 
 def _describe_progress(progress: CopyProgress) -> str:

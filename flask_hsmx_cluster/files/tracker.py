@@ -18,22 +18,23 @@ from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError
 from .config import Tree
 from .inotify import Changes, Inotify
-from .manifest import Manifest, Stamp, Summary
+from .manifest import FileStamp, Manifest, Summary
 from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
 POLL_BATCH_SIZE = 16
 #: The kernel flushes a dirty page within 35 s. Until then it can change without new timestamps.
 MAX_DIRTY_AGE_S = 45.0
-#: A file closed by one writer may be mapped by another. This many recently closed files, up to this size, count as
-#: open.
+#: A file closed by one writer may still be mapped by another. So this many recently closed files, up to this size, are
+#: treated as open.
 MAX_CLOSED_FILES = 4
 MAX_CLOSED_SIZE = 1024 * 1024
 #: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
 WRITTEN_BYTES_PER_S = 20_000_000
 #: Rate limit for rereading all files that may have dirty pages, bytes/s.
 POLLED_BYTES_PER_S = 10_000_000
-#: A new file counts without a write after this long. Most are written at once, and need no empty copy.
+#: A new file is reported after this delay even if it was never written. Most files are written at once, so no empty
+#: copy is made.
 EMPTY_FILE_DELAY_S = 0.5
 #: Delay after an event, since saving a file causes several.
 EVENT_DELAY_S = 0.01
@@ -43,10 +44,10 @@ BATCH_INTERVAL_S = 0.2
 POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
 IDLE_INTERVAL_S = 1.0
-#: Full scans catch what inotify misses. Their shortest interval, s, and the share of a processor that they may use.
+#: Full scans catch what inotify misses. These are their minimum interval, s, and their maximum share of a processor.
 SCAN_INTERVAL_S = 20.0
 SCAN_SHARE = 0.0005
-#: The same while directories are unwatched, or the peer has another digest.
+#: The scan interval and processor share while directories are unwatched, or while the peer's digest differs.
 DOUBT_SCAN_INTERVAL_S = 5.0
 DOUBT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
@@ -63,20 +64,20 @@ class OpenFiles:
 
     def __init__(self, manifest: Manifest) -> None:
         self._manifest = manifest
-        self._written: set[bytes] = set()  # and not read since
-        self._changed_at: dict[bytes, float] = {}  # of files that were not closed since
-        self._created_at: dict[bytes, float] = {}  # of files that were neither written nor closed since
+        self._written: set[bytes] = set()  # files that were written and have not been reread since
+        self._changed_at: dict[bytes, float] = {}  # the change times of files that are still open
+        self._created_at: dict[bytes, float] = {}  # the creation times of files that are still open and unwritten
         self._closed: deque[tuple[bytes, float]] = deque(maxlen=MAX_CLOSED_FILES)
         self._opened: list[bytes] = []
         self._turn: list[bytes] = []
         self._reread_at = float("-inf")
 
     @property
-    def waiting(self) -> bool:
+    def has_delayed_files(self) -> bool:
         """Whether the rate limit is delaying a written file."""
         return bool(self._written)
 
-    def written(self, changes: Changes, now: float) -> set[bytes]:
+    def select_due_writes(self, changes: Changes, now: float) -> set[bytes]:
         """Record inotify's changes; return the written files that are due for copying."""
         self._written |= changes.written
         closed = changes.touched - changes.open
@@ -85,30 +86,31 @@ class OpenFiles:
             self._closed.append((path, now))
         due = {path for path in self._written if self._is_due(path, now)}
         self._written -= due
-        self.changed(due - closed, now)
+        self.record_changed(due - closed, now)
         return due
 
-    def unwritten(self, changes: Changes, now: float) -> set[bytes]:
-        """Record new files; return those that stay open and empty, as a DHCP server's does until the first lease."""
+    def select_empty_open_files(self, changes: Changes, now: float) -> set[bytes]:
+        """Record new files. Return those that stay open and empty, like a DHCP lease file before the first lease."""
         self._created_at.update(dict.fromkeys(changes.created, now))
         due = {path for path, at in self._created_at.items() if now - at >= EMPTY_FILE_DELAY_S}
         for path in due | changes.written | changes.touched:
             self._created_at.pop(path, None)
         return due - changes.written
 
-    def suspects(self, opened: Iterable[bytes], now: float) -> set[bytes]:
+    def list_possibly_changed(self, opened: Iterable[bytes], now: float) -> set[bytes]:
         """Return the files that may have changed without an event.
 
         :param opened: files opened since the last call, in order.
         """
         self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < MAX_DIRTY_AGE_S}
-        others = [path for path in opened if path not in self._changed_at]  # the poll itself opens the rest
+        # The other open events come from this poll itself.
+        others = [path for path in opened if path not in self._changed_at]
         self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLL_BATCH_SIZE]
         self._turn = self._turn or self._manifest.paths()
         polled = {*self._opened, *self._turn[-POLL_BATCH_SIZE:]}
         del self._turn[-POLL_BATCH_SIZE:]
         suspects = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
-        self.changed(suspects, now)
+        self.record_changed(suspects, now)
         closed = {
             path
             for path, at in self._closed
@@ -120,7 +122,7 @@ class OpenFiles:
             suspects |= dirty
         return suspects
 
-    def changed(self, paths: Iterable[bytes], now: float) -> None:
+    def record_changed(self, paths: Iterable[bytes], now: float) -> None:
         """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
@@ -151,9 +153,9 @@ class Tracker:
         self.peer_digest = ""
         #: When the summary was last known to be current, boot time in s.
         self.checked_at = boot_time_s()
-        #: Set on the active gateway, the only one where programs write.
+        #: True on the active gateway, the only one where programs write.
         self.polls = False
-        #: Set after the first scan.
+        #: Set once the first scan has finished.
         self.known = threading.Event()
         self.summary = Summary()
 
@@ -163,7 +165,7 @@ class Tracker:
             began = boot_time_s()
             if self.catch_up(began):
                 time.sleep(max(0.0, began + BATCH_INTERVAL_S - boot_time_s()))
-            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.waiting else IDLE_INTERVAL_S):
+            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.has_delayed_files else IDLE_INTERVAL_S):
                 time.sleep(EVENT_DELAY_S)
         with self._lock:
             self._watch.close()
@@ -178,17 +180,18 @@ class Tracker:
             if self._ended:
                 return False
             changes = self._watch.take()
-            whole = self._relocate() or changes.whole or now - self._read_at > self._scan_interval_s()
+            whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s()
             changed, new_modes = self._update(changes, now) if self._location else (set(), False)
-            existing = set(filter(self._manifest.has, changed))
+            existing = set(filter(self._manifest.has_path, changed))
             if existing:
-                self._on_change(self._tree.name, existing)  # first: a full pass is slow and trusts sizes and times
+                # report single files first: a full pass is slow and compares only sizes and times.
+                self._on_change(self._tree.name, existing)
             if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)
             self.checked_at = now
             return changes != Changes()
 
-    def stamps_for_digest(self, digest: str) -> dict[bytes, Stamp]:
+    def stamps_for_digest(self, digest: str) -> dict[bytes, FileStamp]:
         """Return the files' stamps if the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
             return {}
@@ -197,7 +200,7 @@ class Tracker:
         finally:
             self._lock.release()
 
-    def _relocate(self) -> bool:
+    def _resolve_root(self) -> bool:
         """Find the tree's root; return whether a link, a mount or a rename has put another directory there."""
         location = refusal = None
         try:
@@ -208,16 +211,16 @@ class Tracker:
         except ClusterError as error:
             refusal = error
         except OSError:
-            pass  # it is missing
+            pass  # the root directory is missing
         if (location, bool(refusal)) == (self._location, bool(self._refusal)):
             return False
         self._location = location
         self._refusal = refusal
-        with suppress(OSError):  # the next set-up tries again, and reports it
-            self._state.write_serve_configurations()
+        with suppress(OSError):  # the next set-up tries again, and reports the error
+            self._state.write_rsyncd_configs()
         return True
 
-    def _scan_interval_s(self) -> float:
+    def _compute_scan_interval_s(self) -> float:
         if self._watch.unwatched or self.peer_digest not in ("", self.summary.digest):
             interval_s = max(DOUBT_SCAN_INTERVAL_S, self._scan_cost_s / DOUBT_SCAN_SHARE)
         else:
@@ -227,19 +230,21 @@ class Tracker:
     def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
         """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
         manifest = self._manifest
-        written = self._open.written(changes, now)
-        candidates = written | changes.touched | manifest.complete(changes.created - changes.touched)
-        candidates |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
+        written = self._open.select_due_writes(changes, now)
+        candidates = written | changes.touched | manifest.select_complete_paths(changes.created - changes.touched)
+        candidates |= self._open.select_empty_open_files(changes, now) | set(
+            filter(manifest.has_path, changes.attributes)
+        )
         suspects: set[bytes] = set()
         if self.polls and now - self._polled_at >= BATCH_INTERVAL_S:
             self._polled_at = now
-            suspects = self._open.suspects(self._watch.opened(), now) - candidates
+            suspects = self._open.list_possibly_changed(self._watch.take_opened_files(), now) - candidates
         modes = manifest.modes(candidates | suspects)
         left_out = dict(manifest.left_out) if candidates else manifest.left_out
         # A file rewritten with the same content may have been copied half-written.
-        changed = manifest.update(candidates) | set(filter(manifest.has, written))
+        changed = manifest.update(candidates) | set(filter(manifest.has_path, written))
         unreported = manifest.update(suspects)
-        self._open.changed(unreported, now)
+        self._open.record_changed(unreported, now)
         changed |= unreported
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
         if candidates or changed:  # update rsync's filter rules before the peer is notified
@@ -255,7 +260,7 @@ class Tracker:
         began_s = time.thread_time()
         known: set[bytes] = set()
         self._watch.unwatched.clear()
-        while self._location:  # until no new directory appears
+        while self._location:  # repeat until no new directory appears
             known |= manifest.directories | {b""}
             for directory in known:
                 self._watch.add(directory)
@@ -267,7 +272,7 @@ class Tracker:
         self._state.exclude_paths(self._tree, manifest.left_out)
         self.summary = self._summarise()
         self._read_at = now
-        # A scan that hashes new files says little about the next one.
+        # A scan that hashes new files is slow, so its duration does not predict the next scan's.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before
@@ -277,4 +282,4 @@ class Tracker:
             return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
         if not self._location:
             return Summary()
-        return replace(self._manifest.summary(self._state.real_paths()), unwatched=len(self._watch.unwatched))
+        return replace(self._manifest.summary(self._state.resolve_tree_paths()), unwatched=len(self._watch.unwatched))

@@ -11,13 +11,13 @@ from ..core.linux.clock import boot_time_s
 from .config import Tree
 from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from .peer_api import TreeDetails
-from .sync_state import ACCESS_REMEDY, SyncState, tree_status
+from .sync_state import ACCESS_REMEDY, SyncState, build_tree_status
 from .worker_api import SummaryJson
 
 
-def tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
+def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
     """Yield the alarms of a tree on this gateway."""
-    state = tree_status(tree.name, tree.path, role, sync_state, boot_time_s())
+    state = build_tree_status(tree.name, tree.path, role, sync_state, boot_time_s())
     if state["state"] == "asks_there":
         yield Alarm(
             f"peer_files_asks_{tree.name}",
@@ -92,7 +92,7 @@ def tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]
             ),
             ACCESS_REMEDY,
         )
-    if role == "active" and (skipped := _skipped(summary, sync_state.details.get(tree.name))):
+    if role == "active" and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
         yield Alarm(
             f"files_skipped_{tree.name}",
             "warning",
@@ -123,7 +123,7 @@ def tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]
         )
 
 
-def _skipped(summary: SummaryJson, details: TreeDetails | None) -> list[str]:
-    """Return paths that lead to data here, and would not after a failover."""
+def _list_unreplicated_paths(summary: SummaryJson, details: TreeDetails | None) -> list[str]:
+    """Return the uncopied paths whose data would be missing after a failover."""
     links = [path for path, fingerprint in summary.get("links", ()) if details and fingerprint not in details.links]
     return [*summary.get("unprotected", ()), *links]

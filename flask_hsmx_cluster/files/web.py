@@ -26,11 +26,11 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/files/sync", "sync_files", sync_files, methods=["POST"])
     blueprint.add_url_rule("/files/<name>/allow", "allow_deletions", allow_deletions, methods=["POST"])
     add_menu_entry(MenuEntry(DATA_MENU, 40, Sentence("Files"), "files", is_offered=_has_files))
-    add_status_context(_status_context)
+    add_status_context(_build_status_context)
     add_status_parts("files", measured=True)
 
 
-def _status_context(status: Status) -> dict[str, object]:
+def _build_status_context(status: Status) -> dict[str, object]:
     return {"files": text.describe(status)}
 
 

@@ -24,11 +24,11 @@ from ..core.rpc.dispatch import handles
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
 from ..core.values import write
 from ..errors import ClusterError
-from .config import STEPS_SOCKET, Files, reportable_paths
+from .config import STEPS_SOCKET, Files, select_reportable_paths
 from .manifest import Summary
 from .puller import MAX_CONCURRENT_PASSES, Puller
-from .rsync import Source, daemon
-from .ssh import remote_shell
+from .rsync import Source, build_daemon_command
+from .ssh import build_remote_shell
 from .state_files import StateFiles
 from .tracker import Tracker
 from .worker_api import (
@@ -48,7 +48,7 @@ log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 REPORT_INTERVAL_S = 0.04
-#: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
+#: A handover waits up to ``DELIVERY_TIMEOUT_S``, and only for trees that changed within ``RECENT_WRITE_AGE_S``.
 DELIVERY_TIMEOUT_S = 0.4
 RECENT_WRITE_AGE_S = 2.0
 #: Hashing must not compete with the heartbeat.
@@ -95,7 +95,7 @@ class FilesWorker:
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
-        self._reported_at: dict[str, float] = {}  # by tree
+        self._reported_at: dict[str, float] = {}
         self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
         self._confirmed: dict[str, Summary] = {}  # the last summary that matched the active gateway's
         self._compared = threading.Condition()
@@ -149,7 +149,7 @@ class FilesWorker:
         self._reconcile_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
-        StateFiles(request.state_dir).forget()
+        StateFiles(request.state_dir).revoke_access()
 
     def _reconcile_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
@@ -163,7 +163,7 @@ class FilesWorker:
                     former.wait()
         for address in addresses:
             if address not in self._daemons and self._state is not None:
-                argv = daemon(rsync, str(self._state.serve_configuration(True)), address, port)
+                argv = build_daemon_command(rsync, str(self._state.get_rsyncd_config_path(True)), address, port)
                 self._daemons[address] = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
                 )
@@ -175,7 +175,8 @@ class FilesWorker:
                 self._peer_digests = peer_digests
                 self._compared.notify_all()
             self._confirm_replicas(peer_digests)
-        known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
+        # A tree that is missing from the report would look undeclared.
+        known = all(tracker.known.is_set() for tracker in self._trackers.values())
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
@@ -208,7 +209,7 @@ class FilesWorker:
                     raise ClusterError(
                         Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
                     )
-                sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
+                sources.append(Source(host, shell=build_remote_shell(ssh, directory, files.ssh_port, local)))
             else:
                 password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
@@ -249,11 +250,11 @@ class FilesWorker:
             tracker.catch_up(began)
         late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_WRITE_AGE_S]
 
-        def delivered() -> bool:
+        def is_delivered() -> bool:
             return all(self._peer_digests.get(name) == trackers[name].summary.digest for name in late)
 
         with self._compared:
-            if not self._compared.wait_for(delivered, began + DELIVERY_TIMEOUT_S - boot_time_s()):
+            if not self._compared.wait_for(is_delivered, began + DELIVERY_TIMEOUT_S - boot_time_s()):
                 log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
@@ -262,7 +263,7 @@ class FilesWorker:
             if self._role == "active":
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
                 self._reported_at[tree] = boot_time_s()
-                trees = {tree: reportable_paths(paths)}
+                trees = {tree: select_reportable_paths(paths)}
                 self._send(
                     ChangedEvent(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
                 )
@@ -288,7 +289,7 @@ def main() -> None:
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)
-    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these
+    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
     FilesWorker(*sockets).run()
     os._exit(0)

@@ -45,7 +45,7 @@ class RevokeAccess(WorkerRequest[None], name="forget"):
 
 
 class Pull(WorkerRequest[None], name="pull"):
-    """Queue passes."""
+    """Queue synchronisation passes in the worker."""
 
     routes: list[tuple[str, str]]  #: the local and the peer's address of each link, best first
     trees: dict[str, list[str] | None]  #: the paths to pull; None: a full pass
@@ -109,10 +109,10 @@ class PullProgressJson(TypedDict):
 
 
 class PullReport(TypedDict, total=False):
-    """Empty until the worker is configured."""
+    """The state of the synchronisation passes; empty until the worker is configured."""
 
     results: dict[str, PullResultJson]
-    progress: PullProgressJson | None  #: of the oldest running pass
+    progress: PullProgressJson | None  #: the progress of the oldest running pass
     busy: bool  #: a pass is running or queued
     in_full_pass: list[str]
     pulled_at: dict[str, float]  #: the start of the last pass that succeeded
@@ -120,7 +120,7 @@ class PullReport(TypedDict, total=False):
 
 
 class WorkerReport(PullReport, total=False):
-    """The agent has an empty one before its first request."""
+    """The files worker's state. The agent uses an empty report until the worker's first reply."""
 
     incarnation: str
     revision: int

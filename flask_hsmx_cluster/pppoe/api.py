@@ -12,7 +12,7 @@ from ..core.values import max_length
 
 
 class ConnectionStatus(TypedDict):
-    """``address``, ``router`` and ``interface`` are empty unless it is up."""
+    """The status of a PPPoE connection. ``address``, ``router`` and ``interface`` are empty unless it is up."""
 
     name: str
     port: str

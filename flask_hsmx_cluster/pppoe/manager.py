@@ -30,7 +30,7 @@ from ..core.store.store import NodeStore
 from ..core.values import write
 from ..errors import ClusterError, RequestRefused
 from ..services.manager import ServicesManager
-from ..services.planner import ParticipantPlan, watchdog_timeout_s
+from ..services.planner import ParticipantPlan, compute_watchdog_timeout_s
 from . import api, pppd
 from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, StoreSessions
 from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
@@ -39,7 +39,7 @@ PPPOE_JOB = "PPPoE: look"
 POLL_INTERVAL_S = 1.0
 #: Retry delay after a failed report to the peer, s.
 REPORT_RETRY_INTERVAL_S = 10.0
-#: The report is repeated this often for a peer that is too old to ask, s.
+#: The interval for resending the sessions to a peer whose version is too old to fetch them, s.
 REPORT_INTERVAL_S = 30.0
 #: The passive gateway asks for the sessions and checks its ports this often, s.
 STANDBY_INTERVAL_S = 5.0
@@ -66,7 +66,7 @@ class PPPoEManager(Manager):
         self._sent_sessions: list[Session] = []
         self._retry_at = 0.0
         self._sent_at = float("-inf")
-        #: When this gateway became passive with a connection to dial; None if it is not.
+        #: Since when this gateway is passive with an enabled connection; None otherwise.
         self._standby_since: float | None = None
         self._checked_at = float("-inf")
         self._obstacle: Alarm | None = None
@@ -82,15 +82,15 @@ class PPPoEManager(Manager):
             connections=settings.pppoe,
             program=self._config.pppd,
             directory=str(Path(self._config.state_dir, "pppoe")),
-            bound_s=watchdog_timeout_s(settings),
+            bound_s=compute_watchdog_timeout_s(settings),
             others=tuple(self._peer_sessions),
         )
         return ParticipantPlan(setup, delays_handover=True)
 
     def periodic_jobs(self) -> Periodic:
-        return {PPPOE_JOB: (self._period_s, self.poll)}
+        return {PPPOE_JOB: (self._choose_interval_s, self.poll)}
 
-    def _period_s(self) -> float:
+    def _choose_interval_s(self) -> float:
         settings = self._cluster.settings()
         awake = self._services.is_needed() or self._states or self._sent_sessions or (settings and settings.pppoe)
         return POLL_INTERVAL_S if awake else DORMANT_S
@@ -106,8 +106,8 @@ class PPPoEManager(Manager):
         for row in rows:
             self._record_state_change(row)
         self._states = {row["name"]: row["state"] for row in rows}
-        sessions = _sessions_of(rows)
-        connections = self._enabled_connections()
+        sessions = _extract_sessions(rows)
+        connections = self._list_enabled_connections()
         role = self._cluster.role() if connections or sessions or self._sent_sessions else ""
         if role != "active":
             self._sent_sessions = []
@@ -120,7 +120,7 @@ class PPPoEManager(Manager):
         return f"{len(sessions)} of {len(rows)} up"
 
     def proofs(self) -> Iterator[Proof]:
-        if not self._enabled_connections() or self._cluster.role() != "passive":
+        if not self._list_enabled_connections() or self._cluster.role() != "passive":
             return
         subject = Sentence("PPPoE")
         if self._standby_since is None or self._reported_at is None:
@@ -200,13 +200,13 @@ class PPPoEManager(Manager):
 
     @handles(GetSessions)
     def get_sessions(self) -> SessionReport:
-        return SessionReport(self._cluster.role() == "active", _sessions_of(self.status()))
+        return SessionReport(self._cluster.role() == "active", _extract_sessions(self.status()))
 
     @handles(StoreSessions)
     def store_sessions(self, request: StoreSessions) -> None:
         self._peer_sessions = request.sessions
 
-    def _enabled_connections(self) -> list[Connection]:
+    def _list_enabled_connections(self) -> list[Connection]:
         settings = self._cluster.settings()
         if settings is None or self._cluster.peer() is None:
             return []
@@ -219,7 +219,7 @@ class PPPoEManager(Manager):
             self._reported_at = None
             self._standby_since = now
         if self._reported_at is None or now - self._checked_at >= STANDBY_INTERVAL_S:
-            self._obstacle = _find_obstacle(self._config.pppd, connections)
+            self._obstacle = _find_dial_problem(self._config.pppd, connections)
             self._checked_at = now
             self._fetch_sessions()
         if not self._worker_has_peer_sessions():
@@ -235,7 +235,7 @@ class PPPoEManager(Manager):
         try:
             report = self._rpc.send(GetSessions())
         except UnknownRequest:
-            pass  # an older version sends its sessions unasked
+            pass  # an older peer sends its sessions without a request
         except ClusterError:
             return
         else:
@@ -245,7 +245,7 @@ class PPPoEManager(Manager):
         self._reported_at = boot_time_s()
 
 
-def _sessions_of(rows: list[api.ConnectionStatus]) -> list[Session]:
+def _extract_sessions(rows: list[api.ConnectionStatus]) -> list[Session]:
     return [
         Session(row["name"], row["session"], row["concentrator_mac"], row["mac"])
         for row in rows
@@ -253,7 +253,7 @@ def _sessions_of(rows: list[api.ConnectionStatus]) -> list[Session]:
     ]
 
 
-def _find_obstacle(program: str, connections: list[Connection]) -> Alarm | None:
+def _find_dial_problem(program: str, connections: list[Connection]) -> Alarm | None:
     """Return why this gateway could not dial now."""
     if shutil.which(program) is None:
         return Alarm(

@@ -28,21 +28,21 @@ from ..errors import ConfigError, RequestRefused
 from ..services.interface import Participant, Transition
 from .api import ConnectionStatus
 from .peer_api import Session
-from .pppd import Pppd, end_orphans, send_padt
+from .pppd import Pppd, send_padt, terminate_orphans
 from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
-#: Time for a clean disconnect before pppd is killed, s; less than a handover waits.
+#: The time for a clean disconnect before pppd is killed, s. A handover waits longer than this.
 DISCONNECT_TIMEOUT_S = 0.4
-#: Added to the bound of the other gateway's process: it needs a moment to end what it runs, s.
+#: Extra time for the peer's worker to end its sessions, added to ``bound_s``, s.
 MARGIN_S = 0.1
 #: Dialling takes this long at most, s.
 DIAL_TIMEOUT_S = 40.0
-#: Waits between two attempts, s: the first, and the longest. It doubles, and varies by a fifth.
+#: The first and the maximum redial delay, s. The delay doubles, with 20 % jitter.
 REDIAL_DELAYS_S = (1.0, 60.0)
-#: The same after a refused password: providers lock an account that tries too often.
+#: The redial delays after a refused password, s. Providers lock an account that retries too often.
 REFUSED_DELAYS_S = (15.0, 600.0)
-#: An active gateway without a session is an alarm after this time, s, or as soon as it is known why.
+#: An active gateway without a session raises an alarm after this delay, s, or as soon as the cause is known.
 ALARM_DELAY_S = 15.0
 #: A session that lasts this long resets the back-off, s.
 STABLE_UPTIME_S = 30.0
@@ -65,11 +65,11 @@ class Dialler:
         self._trouble = Trouble(log, f"PPPoE connection {connection.name} is up again")
 
     @property
-    def up(self) -> bool:
+    def is_up(self) -> bool:
         return self.pppd is not None and self.pppd.log.stage == "up" and not self._kill_at
 
     @property
-    def ending(self) -> bool:
+    def is_disconnecting(self) -> bool:
         return bool(self._kill_at)
 
     def dial(self, program: str, directory: Path, now: float) -> None:
@@ -84,13 +84,13 @@ class Dialler:
             self._schedule_redial(now, REDIAL_DELAYS_S)
 
     def release(self, now: float) -> None:
-        """End its session properly."""
+        """Disconnect the session cleanly."""
         if self.pppd is not None and not self._kill_at:
             self.pppd.terminate()
             self._kill_at = now + DISCONNECT_TIMEOUT_S
 
     def kill(self) -> None:
-        """End its session at once."""
+        """End the session at once by killing pppd."""
         if self.pppd is not None:
             self.pppd.kill()
             self._kill_at = self._kill_at or boot_time_s()
@@ -99,9 +99,9 @@ class Dialler:
         """Update the state from pppd. Return when to poll again (boot time, s)."""
         if self.pppd is None:
             return self.due_at
-        was_up = self.up
+        was_up = self.is_up
         if self.pppd.read():
-            if self.up and not was_up:
+            if self.is_up and not was_up:
                 self.since = now
                 self.fault = ""
                 self._trouble.over()
@@ -109,12 +109,12 @@ class Dialler:
                 if now >= self._kill_at:
                     self.pppd.kill()
                 return max(self._kill_at, now + 0.05)
-            if not self.up and now - self.since > DIAL_TIMEOUT_S:
+            if not self.is_up and now - self.since > DIAL_TIMEOUT_S:
                 self.pppd.log.fault = Sentence(
                     "The connection was not established within %(seconds)s s.", seconds=f"{DIAL_TIMEOUT_S:.0f}"
                 )
                 self.release(now)
-            return now + 60 if self.up else self.since + DIAL_TIMEOUT_S + 0.01
+            return now + 60 if self.is_up else self.since + DIAL_TIMEOUT_S + 0.01
         progress = self.pppd.log
         ended = bool(self._kill_at) and not progress.fault
         lasted_s = now - self.since if was_up else 0.0
@@ -141,7 +141,7 @@ class Dialler:
 class PPPoE(Participant):
     """Dials the connections while this gateway is active.
 
-    :param transition: knows whether the other gateway has passed the role on.
+    :param transition: tells whether the peer has released the active role.
     """
 
     name = PPPOE.name
@@ -152,12 +152,13 @@ class PPPoE(Participant):
         self._transition = transition
         self._changed = threading.Condition()
         self._diallers: dict[str, Dialler] = {}
-        self._leaving: list[Dialler] = []  # of connections that were removed or changed
+        self._leaving: list[Dialler] = []  # the diallers of connections that were removed or changed
         self._program = "/usr/sbin/pppd"
         self._directory = Path("/nonexistent")
         self._bound_s = 1.5
         self._peer_sessions: list[Session] = []
-        self._terminated_sessions: list[Session] = []  # of the others, since this gateway became active
+        # The peer's sessions that were terminated since this gateway became active.
+        self._terminated_sessions: list[Session] = []
         self._serving = False
         self._stopped = False
         self._may_dial_at = 0.0
@@ -167,7 +168,7 @@ class PPPoE(Participant):
     # -- steps and commands -------------------------------------------------------------------------------------
 
     def configure(self, data: Mapping[str, object]) -> None:
-        """Take the connections; those that did not change go on."""
+        """Apply the configured connections. Unchanged connections keep their sessions."""
         setup = read(PPPoESetup, data)
         with self._changed:
             if setup.connections and self._thread is None:
@@ -175,21 +176,21 @@ class PPPoE(Participant):
             self._program = setup.program
             self._bound_s = setup.bound_s
             self._peer_sessions = list(setup.others)
-            kept = {}
+            diallers = {}
             for connection in setup.connections:
                 dialler = self._diallers.pop(connection.name, None)
                 if dialler is None or dialler.connection != connection:
                     if dialler is not None:
                         self._leaving.append(dialler)
                     dialler = Dialler(connection)
-                kept[connection.name] = dialler
+                diallers[connection.name] = dialler
             self._leaving += self._diallers.values()
-            self._diallers = kept
+            self._diallers = diallers
             self._wake()
 
     def before_active(self) -> None:
         with self._changed:
-            self._stopped = False  # not dialled yet: it is not known whether the addresses will come
+            self._stopped = False  # do not dial yet: the takeover may still fail
 
     def after_active(self) -> None:
         """Dial, as soon as the other gateway's sessions have ended."""
@@ -209,11 +210,11 @@ class PPPoE(Participant):
             self._wake()
 
     def before_passive(self) -> None:
-        """End every session properly, and wait for it: the other gateway dials when it gets the role."""
-        self._release()
+        """Disconnect every session cleanly and wait for that, because the peer dials once it becomes active."""
+        self._disconnect_all()
 
     def after_passive(self) -> None:
-        self._release()
+        self._disconnect_all()
 
     def stop_now(self) -> None:
         with self._changed:
@@ -225,7 +226,7 @@ class PPPoE(Participant):
 
     def tick(self, now_s: float) -> None:
         with self._changed:
-            self._wake()  # the thread has timers of its own; this is for a clock that stood still
+            self._wake()  # the thread has its own timers; this covers a clock that stood still
 
     @handles(WorkerSetConnection)
     def set_connection(self, request: WorkerSetConnection) -> None:
@@ -258,21 +259,21 @@ class PPPoE(Participant):
         with self._changed:
             now = boot_time_s()
             return {
-                "connections": [self._connection_status(dialler, now) for dialler in self._diallers.values()],
+                "connections": [self._build_connection_status(dialler, now) for dialler in self._diallers.values()],
                 "others": write(self._peer_sessions),
                 "alarms": [
-                    alarm.as_dict() for dialler in self._diallers.values() for alarm in self._alarms(dialler, now)
+                    alarm.as_dict() for dialler in self._diallers.values() for alarm in self._build_alarms(dialler, now)
                 ],
             }
 
     # -- the thread --------------------------------------------------------------------------------------------
 
     def _start_thread(self, directory: Path) -> None:
-        """Start the thread. It lives as long as the process: what it starts ends with it."""
+        """Start the dialling thread. It must live as long as the process, because each pppd dies with it."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
         self._directory = directory
-        end_orphans(directory)
+        terminate_orphans(directory)
         self._thread = threading.Thread(target=self._run, name="pppoe dialler", daemon=True)
         self._thread.start()
 
@@ -282,7 +283,7 @@ class PPPoE(Participant):
                 with self._changed:
                     next_polls = self._reconcile(boot_time_s())
                     self._changed.notify_all()
-                    sources = [dialler.pppd for dialler in self._all_diallers() if dialler.pppd is not None]
+                    sources = [dialler.pppd for dialler in self._list_diallers() if dialler.pppd is not None]
                 watched: list[int | Pppd] = [self._wakeup, *sources]
                 ready = select.select(watched, [], [], max(0.0, next_polls - boot_time_s()))[0]
                 if self._wakeup in ready:
@@ -294,13 +295,13 @@ class PPPoE(Participant):
     def _reconcile(self, now: float) -> float:
         """Dial and disconnect as wanted. Return when to poll again (boot time, s)."""
         next_polls = [now + 60]
-        for dialler in self._all_diallers():
+        for dialler in self._list_diallers():
             next_polls.append(dialler.poll(now) if dialler.pppd is not None else now + 60)
         self._leaving = [dialler for dialler in self._leaving if dialler.pppd is not None]
         for dialler in self._leaving:
             dialler.release(now)
             next_polls.append(now + 0.05)
-        # Under another name, or on another port, it is still the same account, or the same line.
+        # A connection that was renamed or moved to another port may still use the same account or the same line.
         busy = {name for dialler in self._leaving for name in (dialler.connection.name, dialler.connection.port)}
         for dialler in self._diallers.values():
             if not self._should_dial(dialler):
@@ -326,35 +327,35 @@ class PPPoE(Participant):
         for leftover in leftovers:
             send_padt(dialler.connection.port, leftover.mac, leftover.concentrator_mac, leftover.session)
 
-    def _all_diallers(self) -> list[Dialler]:
+    def _list_diallers(self) -> list[Dialler]:
         return [*self._diallers.values(), *self._leaving]
 
     def _should_dial(self, dialler: Dialler) -> bool:
         return self._serving and dialler.connection.enabled and not dialler.paused
 
-    def _release(self) -> None:
+    def _disconnect_all(self) -> None:
         """Disconnect every session, and kill those that take longer than :data:`DISCONNECT_TIMEOUT_S`."""
         with self._changed:
             self._serving = False
             now = boot_time_s()
-            for dialler in self._all_diallers():
+            for dialler in self._list_diallers():
                 dialler.release(now)
             self._wake()
             if not self._changed.wait_for(
-                lambda: all(dialler.pppd is None for dialler in self._all_diallers()), DISCONNECT_TIMEOUT_S
+                lambda: all(dialler.pppd is None for dialler in self._list_diallers()), DISCONNECT_TIMEOUT_S
             ):
-                for dialler in self._all_diallers():
+                for dialler in self._list_diallers():
                     dialler.kill()
                 self._wake()
 
     def _wake(self) -> None:
-        with contextlib.suppress(BlockingIOError):  # it is going to wake up anyway
+        with contextlib.suppress(BlockingIOError):  # the thread is about to wake up anyway
             os.write(self._wakeup_writer, b"\0")
 
     # -- status -------------------------------------------------------------------------------------------------
 
-    def _connection_status(self, dialler: Dialler, now: float) -> ConnectionStatus:
-        state, text = self._state(dialler, now)
+    def _build_connection_status(self, dialler: Dialler, now: float) -> ConnectionStatus:
+        state, text = self._describe_state(dialler, now)
         progress = dialler.pppd.log if dialler.pppd is not None else None
         up = progress if state == "up" else None
         return {
@@ -373,10 +374,10 @@ class PPPoE(Participant):
             "mac": progress.own_mac if progress else "",
         }
 
-    def _alarms(self, dialler: Dialler, now: float) -> Iterator[Alarm]:
+    def _build_alarms(self, dialler: Dialler, now: float) -> Iterator[Alarm]:
         if (
             not self._should_dial(dialler)
-            or dialler.up
+            or dialler.is_up
             or now < self._may_dial_at
             or not (dialler.fault or now - dialler.since > ALARM_DELAY_S)
         ):
@@ -393,11 +394,11 @@ class PPPoE(Participant):
             ),
         )
 
-    def _state(self, dialler: Dialler, now: float) -> tuple[str, str]:
+    def _describe_state(self, dialler: Dialler, now: float) -> tuple[str, str]:
         if dialler.pppd is not None:
-            if dialler.ending:
+            if dialler.is_disconnecting:
                 return "ending", Sentence("Disconnecting")
-            if dialler.up:
+            if dialler.is_up:
                 return "up", Sentence("Up with %(address)s", address=dialler.pppd.log.address)
             if dialler.pppd.log.stage == "discovery":
                 return "dialling", Sentence(

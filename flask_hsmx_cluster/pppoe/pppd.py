@@ -23,7 +23,7 @@ from ..core.i18n.sentence import Sentence, printable_only
 from ..errors import ConfigError, cause_of
 from .config import Connection
 
-#: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
+#: An unprivileged pppd can load its plugin only through this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
 PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
 #: LCP echo interval, s, and the number of unanswered echoes that ends a session.
@@ -36,7 +36,8 @@ DISCOVERY_ATTEMPTS = 3
 #: s, and the first request is always lost if the provider's end starts after ours.
 CONFIGURE_INTERVAL_S = 1
 CONFIGURE_ATTEMPTS = 30
-#: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
+#: The metric of a connection's default route. Another default route wins with a lower metric, and loses with a higher
+#: one.
 ROUTE_METRIC = 5
 #: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}", "defaultroute")
@@ -51,11 +52,11 @@ _PADT = 0xA7
 
 
 def quoted(text: str) -> str:
-    """Return a text as one word of an options file.
+    """Quote a text as one word of pppd's options file.
 
     :raises ConfigError: pppd could take it for more than one word.
     """
-    if not text.isprintable():  # includes line breaks; checked again here, for every caller
+    if not text.isprintable():  # this also refuses line breaks, whether or not the caller has validated the text
         raise ConfigError(Sentence("A pppd option contains unprintable characters."))
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
@@ -65,11 +66,11 @@ def options(connection: Connection, privileged: bool) -> str:
 
     :param privileged: pppd runs as root; otherwise the privileged options are in the file :data:`PEER_FILE`.
     """
-    size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
+    size = min(connection.mtu, 1492)  # a larger MTU needs RFC 4638, which the plugin negotiates if possible
     lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
     lines += [
         f"pppoe-padi-timeout {DISCOVERY_TIMEOUT_S}",
-        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # pppd ignores both if they follow the port
+        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # pppd ignores these two options if they follow the port
         f"nic-{connection.port}",
         "nodetach",
         "maxfail 1",
@@ -103,28 +104,31 @@ def options(connection: Connection, privileged: bool) -> str:
     return "\n".join(lines) + "\n"
 
 
-def arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
+def build_arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
     """Return pppd's arguments; see :func:`options`."""
     if privileged:
         return ["file", str(options_file)]
-    # Up to version 0.2.0, the peer file lacked the option. It stays so until root installs it again.
+    # Up to version 0.2.0, the peer file lacked this option. The file stays outdated until root reinstalls it.
     route = ["defaultroute"] if connection.default_route and not _peer_file_sets_route() else []
     return ["call", PEER_FILE, "file", str(options_file), *route]
 
 
 def refuses_default_route(program: str) -> bool:
-    """Return whether pppd wants ``defaultroute`` from the peer file, which lacks it."""
+    """Return whether this pppd accepts ``defaultroute`` only from the peer file, and that file lacks the option."""
     try:
         path = Path(program).resolve()
         if not PEER_PATH.exists() or _peer_file_sets_route() or not _is_safe_to_run(path):
             return False
-        return _version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
+        return _read_pppd_version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
     except (OSError, subprocess.SubprocessError):
         return False
 
 
 def _is_safe_to_run(path: Path) -> bool:
-    """Return whether no other user could have put the program there. Root's ``check`` has its name from the agent."""
+    """Return whether no other user could have replaced the program.
+
+    The ``check`` command may run as root, and gets the program's path from the agent.
+    """
     for part in (path, *path.parents):
         entry = part.stat()
         is_open = entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not (part.is_dir() and entry.st_mode & stat.S_ISVTX)
@@ -141,8 +145,8 @@ def _peer_file_sets_route() -> bool:
 
 
 @functools.lru_cache(maxsize=1)
-def _version(program: str, _modified_at: float) -> tuple[int, ...]:
-    """Return pppd's version; empty if it names none. It is asked again only after an upgrade."""
+def _read_pppd_version(program: str, _modified_at: float) -> tuple[int, ...]:
+    """Return pppd's version; empty if pppd prints none. The result is cached until the program changes."""
     argv = [program, "--version"]
     result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_VERSION_TIMEOUT_S)
     match = re.search(rb"pppd version (\d+)\.(\d+)\.(\d+)", result.stdout + result.stderr)
@@ -173,7 +177,7 @@ class PppdLog:
         """Parse a log line."""
         for pattern, event in _LINES:
             if match := pattern.match(line):
-                getattr(self, f"_on_{event}")(*match.groups(), **({"port": port} if event == "silence" else {}))
+                getattr(self, f"_on_{event}")(*match.groups(), **({"port": port} if event == "no_concentrator" else {}))
                 return
 
     def _on_session(self, number: str) -> None:
@@ -197,16 +201,16 @@ class PppdLog:
         self.fault = _EXITS[19]
         self.wrong_password = True
 
-    def _on_silence(self, port: str) -> None:
+    def _on_no_concentrator(self, port: str) -> None:
         self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
 
-    def _on_unanswered(self) -> None:
+    def _on_echo_timeout(self) -> None:
         self.fault = _EXITS[15]
 
-    def _on_kernel(self) -> None:
+    def _on_missing_kernel_support(self) -> None:
         self.fault = _EXITS[4]
 
-    def _on_privilege(self, option: str) -> None:
+    def _on_privileged_option(self, option: str) -> None:
         self.fault = Sentence(
             "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe", option=option
         )
@@ -228,13 +232,16 @@ _LINES = tuple(
         (r"local  IP address ([0-9.]{7,15})$", "address"),
         (r"remote IP address ([0-9.]{7,15})$", "router"),
         (r"(?:PAP|CHAP) authentication failed", "refused"),
-        (r"Timeout waiting for PAD[OS] packets", "silence"),
+        (r"Timeout waiting for PAD[OS] packets", "no_concentrator"),
         (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", "error"),
-        (r"No response to \d{1,5} echo-requests", "unanswered"),
+        (r"No response to \d{1,5} echo-requests", "echo_timeout"),
         (r"Sent PADT", "padt"),
-        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privilege"),
+        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privileged_option"),
         # The plugin exits with the generic error status before pppd can report the specific one.
-        (r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported", "kernel"),
+        (
+            r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported",
+            "missing_kernel_support",
+        ),
     )
 )
 _EXITS = {
@@ -270,15 +277,22 @@ class Pppd:
         self._stop_requested = False
 
     def start(self) -> None:
-        """Begin to dial.
+        """Start pppd, which dials the connection.
 
         :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
         """
         privileged = os.geteuid() == 0
-        # It ends with this process; where pppd is setuid root the kernel forgets that, and `end_orphans` remains.
-        argv = ["setpriv", "--pdeathsig", "TERM", self._program, *arguments(self.connection, privileged, self._file)]
+        # pppd dies with this process. The kernel drops that setting if pppd is setuid root; then `terminate_orphans`
+        # cleans up.
+        argv = [
+            "setpriv",
+            "--pdeathsig",
+            "TERM",
+            self._program,
+            *build_arguments(self.connection, privileged, self._file),
+        ]
         self.log.own_mac = _read_mac(self.connection.port)
-        if not self.log.own_mac:  # pppd would take its name for an unknown option
+        if not self.log.own_mac:  # pppd would report the missing port as an unknown option
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
             self._file.unlink(missing_ok=True)
@@ -302,7 +316,7 @@ class Pppd:
         os.set_blocking(self.fileno(), False)
 
     def fileno(self) -> int:
-        """Return the descriptor of its log."""
+        """Return the file descriptor of pppd's log."""
         assert self._process is not None and self._process.stdout is not None
         return self._process.stdout.fileno()
 
@@ -321,7 +335,7 @@ class Pppd:
                 *lines, self._rest = (self._rest + data).split(b"\n")
                 self._rest = self._rest[-MAX_LOG_LINE_LENGTH:]
                 for line in lines:
-                    if not line.startswith(b"Plugin "):  # it loads that before it opens our file
+                    if not line.startswith(b"Plugin "):  # pppd loads the plugin before it opens the options file
                         self._remove_options_file()
                     self.log.parse_line(line.decode(errors="replace").strip(), self.connection.port)
             else:
@@ -345,11 +359,11 @@ class Pppd:
         return False
 
     def terminate(self) -> None:
-        """Ask it to end the session properly."""
+        """Ask pppd to end the session cleanly."""
         self._signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """End it at once, and tell the provider that the session is over."""
+        """Kill pppd, and tell the provider that the session is over."""
         self._signal(signal.SIGKILL)
         self._terminate_session()
 
@@ -371,7 +385,7 @@ class Pppd:
 
 
 def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> None:
-    """Tell an access concentrator that a session is over; nothing, if that cannot be done.
+    """Send a PADT packet, which tells an access concentrator that a session is over. Errors are ignored.
 
     :param own_mac: the MAC that the session began with.
     """
@@ -381,8 +395,8 @@ def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> N
         wire.send(ends + struct.pack("!HBBHH", _ETHERTYPE, 0x11, _PADT, session, 0))
 
 
-def end_orphans(directory: Path) -> None:
-    """Terminate each pppd left by an earlier worker. Its options file was in our directory."""
+def terminate_orphans(directory: Path) -> None:
+    """Terminate each pppd left by an earlier worker, recognised by the directory of its options file."""
     mark = f"{directory}/".encode()
     for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):

@@ -40,7 +40,7 @@ _trim_text = trimmed(config.MAX_TEXT_LENGTH + 1)
 
 @parsed_by
 def _require_printable(text: str) -> None:
-    """Check a text for pppd. The message does not repeat it: it may be a password."""
+    """Refuse a text that is not printable. The error does not quote the text, which may be a password."""
     if len(text.encode()) > config.MAX_TEXT_LENGTH or not text.isprintable():
         raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.MAX_TEXT_LENGTH))
 
@@ -76,7 +76,7 @@ class PPPoEPage(EntryPage[PPPoEForm]):
             "opened": submitted is not None,
             "connections": CONNECTIONS.rows(self.settings),
             "standing": {state["name"]: state for state in STATUS.of(status)},
-            "edits": {"sign": _sign_and_kind, "unknown": unknown_state},
+            "edits": {"sign": _choose_sign_and_kind, "unknown": unknown_state},
         }
 
     def edit_context(self, form: PPPoEForm, name: str) -> dict[str, object]:
@@ -127,7 +127,7 @@ def unknown_state() -> str:
     return _("Status not known yet")
 
 
-def _sign_and_kind(state: str) -> tuple[str, str]:
+def _choose_sign_and_kind(state: str) -> tuple[str, str]:
     """Return sign and kind (``ok``, ``warn``, ``bad`` or empty) of a connection's state."""
     return {
         "up": ("✓", "ok"),

@@ -29,7 +29,7 @@ class PPPoESetup:
 
 class PPPoEReport(ParticipantReport):
     connections: list[ConnectionStatus]
-    others: list[dict[str, object]]  #: those of its set-up
+    others: list[dict[str, object]]  #: the peer's sessions from the worker's current set-up
 
 
 PPPOE = ParticipantKey[PPPoEReport]("pppoe")

@@ -14,13 +14,13 @@ class ServiceStatus(TypedDict):
     name: str
     runs_on: str
     when: str
-    wanted: bool  #: it should run in this role
+    wanted: bool  #: the service should run in the current role
     runs: bool
     state: str  #: ``runs``, ``stopped``, ``changes`` or ``failed``
     since_s: float
     restarts: int
     problem: str
-    stale: NotRequired[str]  #: why its refresh failed
+    stale: NotRequired[str]  #: why the service's refresh command failed
 
 
 class HookStatus(TypedDict):
@@ -54,8 +54,8 @@ class GuestCheckStatus(TypedDict):
     kind: NotRequired[str]
     port: str
     address: str  #: empty if the port has no shared address
-    active: bool  #: the role in which it was probed
-    served: ProbeResult  #: what guests get at the shared address
+    active: bool  #: whether the gateway was active when the probe ran
+    served: ProbeResult  #: the result of probing the shared address as a guest
     standby: ProbeResult  #: this gateway's self-test
 
 
@@ -65,7 +65,10 @@ class ConntrackCommit(TypedDict):
 
 
 class ConntrackStatus(TypedDict, total=False):
-    """Empty before the worker's first report. Without conntrackd it has only ``state``."""
+    """The status of conntrackd.
+
+    It is empty before the worker's first report, and has only ``state`` if conntrackd is not installed.
+    """
 
     state: str  #: ``absent``, ``off``, ``down`` or ``running``
     active: bool
@@ -80,7 +83,10 @@ class ConntrackStatus(TypedDict, total=False):
 
 
 class PassiveInternetStatus(TypedDict, total=False):
-    """Empty before the worker's first report. The last three keys are the result of a probe."""
+    """The status of the passive gateway's internet access.
+
+    It is empty before the worker's first report. The last three keys are the result of a probe.
+    """
 
     state: str  #: ``off``; ``lending`` while active; ``unknown``, ``reachable`` or ``unreachable`` while passive
     host: str
@@ -91,7 +97,7 @@ class PassiveInternetStatus(TypedDict, total=False):
 
 
 class ServicesStatus(TypedDict):
-    problem: str  #: of the worker as a whole
+    problem: str  #: an error of the whole worker, not of one participant
     remedy: str
     stage: str
     services: list[ServiceStatus]
@@ -103,7 +109,7 @@ class ServicesStatus(TypedDict):
     passive_internet: PassiveInternetStatus
 
 
-#: None where nothing follows the role, nor could.
+#: None if no service or other participant depends on the role.
 STATUS = Section[ServicesStatus | None]("services")
 
 

@@ -16,7 +16,7 @@ from typing import Annotated, TypeVar
 from ..core.values import REQUIRED, Json, JsonConfig
 from ..errors import ConfigError
 
-#: When a hook is called.
+#: The steps of a role change at which a hook can be called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
@@ -25,12 +25,12 @@ MAX_NAME_LENGTH = 40
 MAX_ARGUMENTS = 100
 MAX_ARGUMENT_LENGTH = 1000
 MAX_DECLARATIONS = 64
-#: A time limit is within these bounds, s.
+#: The minimum and maximum of a declared timeout, s.
 MIN_LIMIT_S = 0.1
 MAX_LIMIT_S = 60.0
-#: Most time between two health checks, s.
+#: The maximum interval between two runs of a health check, s.
 MAX_INTERVAL_S = 3600.0
-#: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.
+#: For each kind of guest check: its display name, the pattern of its ``ask``, and the remedy for an invalid ``ask``.
 _GUEST_KINDS = {
     "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "Give a path, for example /welcome or :8080/welcome."),
     "dhcp": ("DHCP", "", "Leave it out."),
@@ -50,12 +50,13 @@ class Service:
 
     :param name: the display name.
     :param runs_on: ``active`` or ``both``.
-    :param when: of those on the active gateway: started ``before`` the addresses come, or ``after`` it.
-    :param limit_s: one start or stop may take this long, s.
+    :param when: for an active-only service: whether it starts ``before`` or ``after`` the shared addresses are added.
+    :param limit_s: the timeout of one start or stop, s.
     :param unit: a systemd unit.
     :param run: a program that stays in the foreground.
-    :param start: starts it and ends; ``stop`` ends it; ``status`` ends with 0 if it runs, with another code if not.
-    :param refresh: of one that runs on both: brings what it keeps in the kernel up to date before the addresses come.
+    :param start: the command that starts the service; ``stop`` stops it; ``status`` exits with 0 only if it runs.
+    :param refresh: for a service on both gateways: a command that updates its kernel state before the shared addresses
+        are added.
     """
 
     refuses_unknown_keys = True
@@ -79,18 +80,20 @@ class Service:
         for part in ("run", "start", "stop", "status", "refresh"):
             _check_command(self, part)
         if self.refresh and self.runs_on != "both":
-            raise _config_error(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
+            raise _build_config_error(
+                self, "refresh is for a service that runs on both gateways", "Set runs_on to both."
+            )
         if not isinstance(self.unit, str):
-            raise _config_error(self, "unit must be a string", "For example kea.service.")
+            raise _build_config_error(self, "unit must be a string", "For example kea.service.")
         if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
-            raise _config_error(
+            raise _build_config_error(
                 self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service."
             )
         control_commands = [self.start, self.stop, self.status]
         if any(control_commands) and not all(control_commands):
-            raise _config_error(self, "start, stop and status belong together", "Set all three.")
+            raise _build_config_error(self, "start, stop and status belong together", "Set all three.")
         if sum(map(bool, (self.unit, self.run, self.start))) != 1:
-            raise _config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
+            raise _build_config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
 
 
 @dataclass(frozen=True)
@@ -98,10 +101,10 @@ class Hook:
     """A command or a callable of the host that runs at a role change.
 
     :param step: one of :data:`STEPS`.
-    :param order: lower ones are called first.
-    :param limit_s: it is ended after this time, s.
+    :param order: hooks with a lower value are called first.
+    :param limit_s: the timeout of one call, s.
     :param command: the program; empty for a callable.
-    :param number: which callable of the app's it is.
+    :param number: the index among the app's callables.
     """
 
     refuses_unknown_keys = True
@@ -119,21 +122,21 @@ class Hook:
         _check_duration(self)
         _check_command(self, "command")
         if type(self.order) is not int:
-            raise _config_error(self, "order must be a whole number", "Lower ones are called first.")
+            raise _build_config_error(self, "order must be a whole number", "Lower ones are called first.")
         if bool(self.command) == (self.number >= 0):
-            raise _config_error(self, "it has no command", "Give the program and its arguments as a list.")
+            raise _build_config_error(self, "it has no command", "Give the program and its arguments as a list.")
 
 
 @dataclass(frozen=True)
 class Check:
     """A periodic health check: a command, or a callable of the app.
 
-    :param every_s: from the end of one to the next, s.
-    :param limit_s: it is ended after this time, s, and has failed.
-    :param moves_role: while it fails here and not on the peer, this one is less healthy. Both roles must
-        evaluate it alike.
-    :param command: the program, which ends with 0 if all is well; empty for a callable.
-    :param number: which callable of the app's it is.
+    :param every_s: the interval between the end of one run and the start of the next, s.
+    :param limit_s: the timeout of one run, s. A timeout counts as a failure.
+    :param moves_role: the gateway counts as less healthy while the check fails here but not on the peer. The check must
+        work the same in both roles.
+    :param command: the program, which exits with 0 on success; empty for a callable.
+    :param number: the index among the app's callables.
     """
 
     refuses_unknown_keys = True
@@ -151,17 +154,17 @@ class Check:
         _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
         _check_command(self, "command")
         if type(self.moves_role) is not bool:
-            raise _config_error(self, "moves_role must be True or False", "Correct it.")
+            raise _build_config_error(self, "moves_role must be True or False", "Correct it.")
         if bool(self.command) == (self.number >= 0):
-            raise _config_error(self, "it is neither a function nor a command", "Give one of the two.")
+            raise _build_config_error(self, "it is neither a function nor a command", "Give one of the two.")
 
 
 @dataclass(frozen=True)
 class GuestCheck:
-    """A ready-made check that asks what a guest would ask.
+    """A built-in check that sends the same request as a guest's device.
 
     :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
-    :param port: the guests' interface. Its first shared address is asked.
+    :param port: the guests' interface. The probe goes to its first shared address.
     :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
     :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
     :param command: a self-test that both gateways run, such as ``dnsmasq --test``; it exits with 0 if all is well.
@@ -186,7 +189,7 @@ class GuestCheck:
         _check_choice(self, "kind", tuple(_GUEST_KINDS))
         label, form, example = _GUEST_KINDS[self.kind]
         if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
-            raise _config_error(self, "port must be the name of a network interface", "For example lan0.")
+            raise _build_config_error(self, "port must be the name of a network interface", "For example lan0.")
         object.__setattr__(self, "name", self.name or f"{label} on {self.port}{', IPv6' if self.ipv6 else ''}")
         _check_name(self)
         _check_choice(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
@@ -194,24 +197,24 @@ class GuestCheck:
         _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
         _check_command(self, "command")
         if not isinstance(self.moves_role, bool | None) or type(self.ipv6) is not bool:
-            raise _config_error(self, "moves_role and ipv6 must be True or False", "Correct it.")
+            raise _build_config_error(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
-            raise _config_error(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
+            raise _build_config_error(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
         if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
-            raise _config_error(self, f"ask must not be {self.ask!r:.60}", example)
+            raise _build_config_error(self, f"ask must not be {self.ask!r:.60}", example)
 
     @property
     def has_self_test(self) -> bool:
-        """Whether the passive gateway can show that it would do better."""
+        """Whether the passive gateway can test its own ability to serve guests."""
         return self.runs_on == "both" or bool(self.command)
 
     def portal_address(self) -> tuple[int, str]:
-        """Return TCP port and path of a portal."""
+        """Return the TCP port and the URL path that a portal check requests."""
         port, _, path = self.ask.partition("/")
         return int(port[1:] or 80), f"/{path}"
 
     def targets(self) -> list[tuple[str, int]]:
-        """Return address and TCP port of each host that an uplink is to reach."""
+        """Return the address and TCP port of each host that an uplink check connects to."""
         return [
             (host.strip("[]"), int(port)) for host, _, port in (target.rpartition(":") for target in self.ask.split())
         ]
@@ -256,7 +259,7 @@ class ServicesConfig(JsonConfig):
 
     @property
     def role_moving_checks(self) -> tuple[str, ...]:
-        """The names of the checks that may move the role, in an order that is the same on both gateways."""
+        """The names of the checks that may cause a failover, in the same order on both gateways."""
         return (
             *(check.name for check in self.checks if check.moves_role),
             *(check.name for check in self.guest_checks),
@@ -273,17 +276,17 @@ def declared_services(text: str) -> ServicesConfig:
 
 
 def service_from(data: object) -> Service:
-    """Return a service from the host's declaration.
+    """Parse a service from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     return _read_declaration(Service, data)
 
 
 def hook_from(data: object) -> Hook:
-    """Return a hook that is a command, from the host's declaration.
+    """Parse a command hook from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     if isinstance(data, Mapping) and "number" in data:
         raise ConfigError("Hook: unknown field 'number'.", "Register callables with HSMXCluster.hook().")
@@ -291,15 +294,15 @@ def hook_from(data: object) -> Hook:
 
 
 def guest_check_from(data: object) -> GuestCheck:
-    """Return a guest check from the host's declaration.
+    """Parse a guest check from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     return _read_declaration(GuestCheck, data)
 
 
 def _read_declaration(kind: type[T], data: object) -> T:
-    """Read what the host has written. Unlike :func:`.values.read`, it names the entry and gives a remedy."""
+    """Parse one declaration of the host app. Unlike :func:`.values.read`, errors name the entry and a remedy."""
     type_name = kind.__name__
     if not isinstance(data, Mapping):
         raise ConfigError(f"{type_name}: {data!r:.60} is not a mapping.", "Use a dict.")
@@ -318,20 +321,20 @@ def _read_declaration(kind: type[T], data: object) -> T:
         ) from None
 
 
-def _config_error(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
+def _build_config_error(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{type(entry).__name__} {entry.name!r:.60}: {problem}.", remedy)
 
 
 def _check_name(entry: _Declaration) -> None:
     if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME_LENGTH or not entry.name.isprintable():
-        raise _config_error(
+        raise _build_config_error(
             entry, f"its name must be printable and have 1 to {MAX_NAME_LENGTH} characters", "Choose another one."
         )
 
 
 def _check_choice(entry: _Declaration, field: str, allowed: Iterable[str]) -> None:
     if getattr(entry, field) not in allowed:
-        raise _config_error(
+        raise _build_config_error(
             entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}."
         )
 
@@ -341,28 +344,28 @@ def _check_duration(
 ) -> None:
     limit = getattr(entry, field)
     if type(limit) not in (int, float) or not minimum <= limit <= maximum:
-        raise _config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
+        raise _build_config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
 
 
 def _is_encodable(text: str) -> bool:
     try:
         return bool(os.fsencode(text) or not text)
-    except UnicodeEncodeError:  # a lone surrogate, which JSON allows
+    except UnicodeEncodeError:  # the text has a lone surrogate, which JSON allows but UTF-8 does not
         return False
 
 
 def _check_command(entry: _Declaration, field: str) -> None:
     argv = getattr(entry, field)
     if not isinstance(argv, tuple) or len(argv) > MAX_ARGUMENTS:
-        raise _config_error(
+        raise _build_config_error(
             entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
         )
     for part in argv:
         if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_encodable(part):
-            raise _config_error(
+            raise _build_config_error(
                 entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
             )
     if argv and not argv[0].startswith("/"):
-        raise _config_error(
+        raise _build_config_error(
             entry, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x."
         )

@@ -2,7 +2,7 @@
 
 conntrackd runs on both gateways, and the active one replicates every connection. A takeover commits them to the kernel,
 which takes 5 ms plus 9 ms per thousand connections. The addresses do not wait for the commit. Until it ends, packets of
-unknown connections are held back (see :func:`.conntrackd_config.packet_rules`).
+unknown connections are held back (see :func:`.conntrackd_config.render_packet_rules`).
 """
 
 from __future__ import annotations
@@ -32,32 +32,32 @@ from .conntrackd_config import (
     UDP_PORT,
     ConntrackConfig,
     ConntrackLink,
-    Received,
-    hold_commands,
+    LinkCounters,
+    build_hold_commands,
     parse_entry_counts,
     parse_link_counters,
     render_configuration,
 )
-from .conntrackd_config import packet_rules as rules
+from .conntrackd_config import render_packet_rules as rules
 from .interface import Participant
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
-#: Polls without a packet until a link counts as silent. One is too few: probes may arrive just before and after it.
+#: A link counts as silent after this many polls without a packet. A single poll can fall between two probes.
 _MAX_SILENT_POLLS = 2
 log = logging.getLogger(__name__)
-#: How long a command to conntrackd may take, and a commit, s.
+#: The timeouts of an ordinary conntrackd command and of a commit, s.
 _COMMAND_TIMEOUT_S = 5.0
 _COMMIT_TIMEOUT_S = 30.0
-#: A commit holds packets back at most so long, and services wait for it at most so long, s.
+#: How long a commit may hold packets back, and how long services wait for a commit, s.
 _MAX_HOLD_S = 2.0
 _COMMIT_WAIT_TIMEOUT_S = 0.5
-#: How often conntrackd is asked how many connections it has and what it has received, s.
+#: The interval at which conntrackd's connection counts and link counters are polled, s.
 _POLL_INTERVAL_S = 5.0
-#: For this long after its start, each tick asks whether the first message has arrived, s.
+#: For this long after conntrackd's start, each tick checks whether the peer's first message has arrived, s.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, s.
 _START_TIMEOUT_S = 10.0
-#: Restart back-off, s: first wait, longest wait, and the uptime that resets it.
+#: Restart back-off of conntrackd, s: the first delay, the maximum delay, and the uptime that resets the delay.
 _MIN_RESTART_DELAY_S = 1.0
 _MAX_RESTART_DELAY_S = 60.0
 _STABLE_UPTIME_S = 60.0
@@ -65,47 +65,49 @@ _STABLE_UPTIME_S = 60.0
 _ALARM_AFTER_S = 4.0
 _CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
-#: Time, process and level, with which conntrackd begins a line.
+#: Matches the time, process id and level at the start of a line in conntrackd's log.
 _LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
-class Reception:
-    """Tracks traffic from the peer's conntrackd. It counts polls, not seconds, so a local stall is not silence.
+class LinkReception:
+    """Tracks on which links packets from the peer's conntrackd arrive.
+
+    It counts polls, not seconds, so a stall of this process is not mistaken for a silent link.
 
     conntrackd sends a message every second, but only on the link in use. The other links get a *probe*: an empty
     datagram, which the peer's conntrackd counts as a packet and otherwise ignores.
     """
 
     def __init__(self) -> None:
-        self._before: Mapping[str, Received] = {}
+        self._before: Mapping[str, LinkCounters] = {}
         self._without_message = 0
         self._without_packet: Counter[str] = Counter()
 
     def reset_counters(self) -> None:
-        """Record that the counters begin at zero. A silence lasts until something arrives."""
+        """Reset the packet counters to zero. A silent link stays silent until a packet arrives."""
         self._before = {}
 
-    def record_counters(self, current: Mapping[str, Received]) -> None:
+    def record_counters(self, current: Mapping[str, LinkCounters]) -> None:
         """Record the counters of one poll, by port."""
         self._without_message += bool(current)
         for port, counters in current.items():
-            before = self._before.get(port, Received())
+            before = self._before.get(port, LinkCounters())
             self._without_packet[port] = 0 if counters.packets != before.packets else self._without_packet[port] + 1
             if counters.size != before.size:
                 self._without_message = 0
         self._before = current
 
     @property
-    def hears(self) -> bool:
+    def has_new_messages(self) -> bool:
         """Whether messages have arrived between the last two polls, on any link."""
         return not self._without_message
 
-    def silent(self) -> list[str]:
+    def list_silent_ports(self) -> list[str]:
         """Return the ports on which neither messages nor probes arrive."""
         return [port for port, polls in list(self._without_packet.items()) if polls >= _MAX_SILENT_POLLS]
 
-    def better_port(self) -> str | None:
-        """Return the port to change to: no messages arrive, and a probe has just come there."""
+    def find_better_port(self) -> str | None:
+        """Return the port that conntrackd should switch to: one that has just got a probe while no messages arrive."""
         if self._without_message < _MAX_SILENT_POLLS:
             return None
         return next(
@@ -114,7 +116,7 @@ class Reception:
 
 
 def send_probes(links: Sequence[ConntrackLink]) -> None:
-    """Send a probe on each link. The other gateway reports those that do not arrive."""
+    """Send an empty datagram on each link, so that the peer can report the links that are blocked."""
     for link in links:
         family = socket.AF_INET if link.own.version == 4 else socket.AF_INET6
         with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
@@ -123,9 +125,10 @@ def send_probes(links: Sequence[ConntrackLink]) -> None:
 
 
 class ConnectionTracking(Participant):
-    """Runs conntrackd. An empty configuration switches it off.
+    """Runs conntrackd, which replicates the kernel's tracked connections. An empty configuration disables it.
 
-    No packets are held back while conntrackd is down: the kernel's guess is better than a drop.
+    No packets are held back while conntrackd is down: letting the kernel guess their connection is better than dropping
+    them.
     """
 
     name = CONNTRACK.name
@@ -136,17 +139,17 @@ class ConnectionTracking(Participant):
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
-        self._reception = Reception()
+        self._reception = LinkReception()
         self._first_port = ""
         self._problem: ClusterError | None = None
-        self._trouble = Trouble(log, "conntrackd is running again")  # operators get an alarm
+        self._trouble = Trouble(log, "conntrackd is running again")  # only logs; operators are informed by an alarm
         self._holding = Trouble(log, "Packets are no longer held back", logging.WARNING)
         self._started_s = self._next_start_s = self._next_poll_s = 0.0
         self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._entries: dict[str, int] = {}
         self._committing: threading.Thread | None = None
         self._commit: ConntrackCommit | None = None
-        self._heard_at: float | None = None  # when a message of the peer was last seen to have arrived
+        self._heard_at: float | None = None  # when a poll last found a new message from the peer
 
     def configure(self, data: Mapping[str, object]) -> None:
         wanted = ConntrackConfig.parse(read(ConntrackSetup, data)) if data else None
@@ -154,7 +157,7 @@ class ConnectionTracking(Participant):
             return
         self._stop()
         if not (wanted and self._setup and wanted.links == self._setup.links):
-            self._reception = Reception()
+            self._reception = LinkReception()
             self._first_port = ""
         self._setup = wanted
         self._problem = None
@@ -162,10 +165,10 @@ class ConnectionTracking(Participant):
         self._next_start_s = 0.0
 
     def before_active(self) -> None:
-        """Begin to commit; the addresses do not wait for it."""
+        """Start committing the peer's connections to the kernel, without delaying the shared addresses."""
         was_active = self._active
         self._active = True
-        if was_active:  # a handover has failed: all connections are in this kernel
+        if was_active:  # after a failed handover, this kernel still has all connections
             return
         if self._is_running():
             self._committing = threading.Thread(target=self._commit_connections, name="commit")
@@ -186,14 +189,14 @@ class ConnectionTracking(Participant):
             self._run_command("-f internal")
 
     def after_passive(self) -> None:
-        """Hold packets back again, let the kernel's entries go in a minute, and ask the other gateway for its own."""
+        """Hold back unknown packets again, expire the kernel's entries in a minute, and fetch the peer's entries."""
         self._active = self._resync_due = False
         if self._is_running():
             self._hold_packets(True)
             self._run_command("-t", "-n")
 
     def stop_now(self) -> None:
-        """Like :meth:`before_passive`, but there is no time for a command."""
+        """Stop replicating at once. Unlike :meth:`before_passive`, this has no time for a conntrackd command."""
         process = self._process
         if process is not None:
             self._silenced = True
@@ -209,7 +212,7 @@ class ConnectionTracking(Participant):
             if now_s >= self._next_start_s:
                 self._start(now_s)
         elif not self._ready:
-            if self._setup.control.exists():
+            if self._setup.control_socket.exists():
                 self._initialize_daemon()
             elif now_s > self._started_s + _START_TIMEOUT_S:
                 self._process.kill()
@@ -218,7 +221,7 @@ class ConnectionTracking(Participant):
         elif now_s >= self._next_poll_s:
             self._next_poll_s = now_s + _POLL_INTERVAL_S
             self._poll(now_s)
-            if not self._is_committing() and (port := self._reception.better_port()):
+            if not self._is_committing() and (port := self._reception.find_better_port()):
                 self._change_link(port, now_s)
         elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
             self._poll_first_message(now_s)
@@ -226,7 +229,7 @@ class ConnectionTracking(Participant):
     def status(self) -> ConntrackReport:
         alarms = []
         problem = self._problem or ClusterError("")
-        if (state := self._state()) == "down" and self._restart_delay_s > _ALARM_AFTER_S:
+        if (state := self._get_daemon_state()) == "down" and self._restart_delay_s > _ALARM_AFTER_S:
             text = Sentence(
                 "conntrackd is not running (%(why)s): guests' connections will break at a failover.",
                 why=problem.message,
@@ -246,12 +249,12 @@ class ConnectionTracking(Participant):
             "entries": dict(self._entries),
             "last_commit": self._commit,
             "alarms": [alarm.as_dict() for alarm in alarms],
-            "hears": self._reception.hears,
+            "hears": self._reception.has_new_messages,
             "heard_at": self._heard_at,
-            "silent": self._reception.silent(),
+            "silent": self._reception.list_silent_ports(),
         }
 
-    def _state(self) -> str:
+    def _get_daemon_state(self) -> str:
         if self._setup is None:
             return "off"
         return "running" if self._is_running() else "down"
@@ -266,18 +269,18 @@ class ConnectionTracking(Participant):
         setup = self._setup
         try:
             self._own = nftables.own_addresses()
-            self._load_rules()  # first, because they make the kernel load nf_conntrack
+            self._load_rules()  # load the rules first: they make the kernel load nf_conntrack
             setup.directory.mkdir(mode=0o700, exist_ok=True)
-            setup.configuration.touch(mode=0o600)
-            setup.configuration.write_text(
+            setup.config_file.touch(mode=0o600)
+            setup.config_file.write_text(
                 render_configuration(setup, self._own, int(_CONNTRACK_MAX.read_text()), self._first_port)
             )
-            for left_behind in (setup.lock, setup.control):
+            for left_behind in (setup.lock_file, setup.control_socket):
                 left_behind.unlink(missing_ok=True)
-            with setup.output.open("wb") as output:
+            with setup.output_file.open("wb") as output:
                 self._process = subprocess.Popen(
-                    # It ends with this process, however that ends.
-                    ["setpriv", "--pdeathsig", "KILL", setup.program, "-C", str(setup.configuration)],
+                    # conntrackd dies with this process, even if this process is killed.
+                    ["setpriv", "--pdeathsig", "KILL", setup.program, "-C", str(setup.config_file)],
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
@@ -312,15 +315,16 @@ class ConnectionTracking(Participant):
             self._restart_delay_s = _MIN_RESTART_DELAY_S
         if self._silenced:
             self._ready = self._silenced = False
-            self._next_start_s = now_s + self._setup.lease_s  # it must not replicate the loss of the addresses
+            # conntrackd must not replicate the removal of the addresses.
+            self._next_start_s = now_s + self._setup.lease_s
             return
-        output = _read_tail(self._setup.output).strip().splitlines()
+        output = _read_tail(self._setup.output_file).strip().splitlines()
         self._ready = False
         self._entries = {}
         why = (
             _LOG_PREFIX.sub("", output[-1])[-200:] if output else Sentence("it exited with status %(code)s", code=code)
         )
-        remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output)
+        remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output_file)
         self._record_failure(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
         self._release_packets()
 
@@ -360,13 +364,13 @@ class ConnectionTracking(Participant):
                 process.kill()
                 process.wait()
         if self._setup is not None:
-            with suppress(ClusterError):  # without nft there are no rules
+            with suppress(ClusterError):  # if nft is missing, there are no rules to remove
                 nftables.replace_table(TABLE, "")
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
     def _commit_connections(self) -> None:
-        """Commit, and let packets pass when that is done."""
+        """Commit the peer's connections to the kernel, then stop holding packets back."""
         limit = threading.Timer(_MAX_HOLD_S, self._release_packets)
         limit.start()
         began = time.monotonic()
@@ -400,12 +404,13 @@ class ConnectionTracking(Participant):
             self._holding.failed(f"Packets may be held back for {HOLD_TIMEOUT_S} s: {error.message}")
 
     def _poll(self, now_s: float) -> None:
-        """Count the connections, and see whether the packet rules are still there and name this gateway's addresses."""
+        """Count the connections, and check that the packet rules still exist and list this gateway's addresses."""
         if self._is_committing():
             return  # the commit releases the packets when it ends
         self._entries = parse_entry_counts(self._run_command_or_kill("-s"))
         self._poll_links(now_s)
-        if not self._active and (own := nftables.own_addresses()) != self._own:  # an active one holds nothing back
+        # only the passive gateway holds packets back, so only its rules need the current addresses.
+        if not self._active and (own := nftables.own_addresses()) != self._own:
             self._own = own
             self._load_rules()
         try:
@@ -422,11 +427,12 @@ class ConnectionTracking(Participant):
     def _poll_links(self, now_s: float) -> None:
         assert self._setup is not None
         counters = parse_link_counters(self._run_command_or_kill("-s link"))
-        heard = self._reception.hears
+        heard = self._reception.has_new_messages
         self._reception.record_counters(counters)
-        if counters and self._reception.hears:
+        if counters and self._reception.has_new_messages:
             self._heard_at = now_s
-        if self._reception.hears and not heard:  # a conntrackd started meanwhile cannot know what it missed
+        # The peer's conntrackd may have restarted and missed updates, so resynchronise.
+        if self._reception.has_new_messages and not heard:
             self._run_command("-B" if self._active else "-n")
         send_probes([link for link in self._setup.links if link.port in counters and not counters[link.port].used])
         with suppress(OSError):
@@ -437,7 +443,7 @@ class ConnectionTracking(Participant):
         nftables.replace_table(TABLE, rules(self._setup, self._own))
 
     def _hold_packets(self, on: bool) -> None:
-        nftables.run("nft", "-f", "-", stdin=hold_commands(on))
+        nftables.run("nft", "-f", "-", stdin=build_hold_commands(on))
 
     def _run_command_or_kill(self, *options: str) -> str:
         """Run a command. An unresponsive conntrackd would not commit either, so it is killed and restarted."""
@@ -454,7 +460,7 @@ class ConnectionTracking(Participant):
 
     def _run_command(self, *options: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
         assert self._setup is not None
-        command = (self._setup.program, "-C", str(self._setup.configuration))
+        command = (self._setup.program, "-C", str(self._setup.config_file))
         return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
 
 

@@ -26,13 +26,13 @@ from .peer_api import ConntrackHealth, ExchangeConntrackHealth
 from .planner import DIRECT_LINKS, Planner
 
 POLL_INTERVAL_S = 5.0
-#: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
+#: A fault raises an alarm after this delay, s. Starting conntrackd or switching its link takes less time.
 ALARM_DELAY_S = 15.0
-#: The other gateway's report outlasts one lost request, s.
+#: The maximum age of the peer's health report, s. It is long enough to survive one lost request.
 MAX_REPORT_AGE_S = 8.0
-#: A gateway that does not know the request is of an older version. It is asked again after this time, s.
+#: A peer of an older version refuses the health request. The request is retried at this interval, s.
 OLD_PEER_RETRY_INTERVAL_S = 60.0
-#: The last message that arrived counts for this long, s. The worker looks for them every 5 s.
+#: The maximum age of the peer's last conntrackd message, s. The worker polls for messages every 5 s.
 MAX_MESSAGE_AGE_S = 20.0
 HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 
@@ -40,7 +40,7 @@ HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 def find_worst_fault(
     name: str, own_health: ConntrackHealth, peer: str, peer_health: ConntrackHealth | None
 ) -> Alarm | None:
-    """Return the worst fault between two gateways.
+    """Return the worst fault in the conntrackd traffic between the two gateways.
 
     :param peer_health: None if the peer does not report. It may send no probes either, so single links are not judged.
     """
@@ -85,7 +85,7 @@ def find_worst_fault(
 
 
 class ConntrackMonitor(Manager):
-    """Raises the same alarm on both gateways, whichever of them misses the messages.
+    """Raises the same alarm on both gateways if either one gets no conntrackd messages from the other.
 
     :param get_status: returns the worker's last report on conntrackd.
     """
@@ -123,7 +123,7 @@ class ConntrackMonitor(Manager):
         return alarm.text if alarm else "no fault"
 
     def proofs(self) -> list[Proof]:
-        """The passive gateway's conntrackd must run, and get the active gateway's messages."""
+        """Return the proof that the passive gateway's conntrackd runs and gets the active gateway's messages."""
         status = self._get_status()
         runs = status.get("state") == "running"
         settings = self._cluster.settings()
@@ -135,9 +135,10 @@ class ConntrackMonitor(Manager):
             return []
         now = boot_time_s()
         if runs and not self._peer_health.runs and now - self._reported_at < MAX_REPORT_AGE_S:
-            return []  # a fault of the active gateway, which has an alarm
+            return []  # the active gateway's conntrackd is down, which raises an alarm there
         if runs and now - self._refused_at < OLD_PEER_RETRY_INTERVAL_S + 2 * POLL_INTERVAL_S:
-            return []  # an older version cannot say whether its conntrackd runs, and its upgrade needs a failover
+            # An older peer cannot report whether its conntrackd runs, and upgrading that peer needs a failover.
+            return []
         heard_at = status.get("heard_at")
         holds = False
         if not runs:
@@ -150,25 +151,25 @@ class ConntrackMonitor(Manager):
         return [Proof("conntrack", Sentence("Guests' connections"), holds, text, heard_at, MAX_MESSAGE_AGE_S)]
 
     def _find_fault(self) -> Alarm | None:
-        own_health = self._own_health()
+        own_health = self._get_own_health()
         if not own_health.runs or own_health == self._peer_health == HEALTHY:  # a stopped conntrackd has its own alarm
             return None
         peer = self._heartbeat.snapshot()["peer"]
-        if peer is None or not self._links_up():  # so has a gateway that is away
+        if peer is None or not self._list_live_links():  # an unreachable peer has its own alarm
             return None
         return find_worst_fault(self._config.node_name, own_health, peer["name"], self._fetch_peer_health(own_health))
 
-    def _own_health(self) -> ConntrackHealth:
+    def _get_own_health(self) -> ConntrackHealth:
         status = self._get_status()
         if status.get("state") != "running":
             return ConntrackHealth(runs=False, hears=True, blocked=())
-        links = self._links_up() if status["silent"] else {}
+        links = self._list_live_links() if status["silent"] else {}
         return ConntrackHealth(
             True, status["hears"], tuple(kind for kind, port in links.items() if port in status["silent"])
         )
 
-    def _links_up(self) -> dict[str, str]:
-        """Return the port of each link that brings heartbeats."""
+    def _list_live_links(self) -> dict[str, str]:
+        """Return the port of each link on which heartbeats arrive."""
         paths = self._heartbeat.snapshot()["paths"]
         return {path["kind"]: path["port"] for path in paths if path["kind"] in DIRECT_LINKS and path["state"] == "up"}
 
@@ -187,7 +188,7 @@ class ConntrackMonitor(Manager):
     @handles(ExchangeConntrackHealth)
     def exchange_conntrack_health(self, request: ExchangeConntrackHealth) -> ConntrackHealth:
         self._store_peer_health(request)
-        return self._own_health()
+        return self._get_own_health()
 
     def _store_peer_health(self, health: ConntrackHealth | ExchangeConntrackHealth) -> None:
         blocked = tuple(kind for kind in DIRECT_LINKS if kind in health.blocked)

@@ -16,14 +16,14 @@ from ..core.linux.nftables import ToolFailed, checked_address, checked_port, mat
 from ..core.values import Address
 from .worker_api import ConntrackSetup
 
-#: UDP port of conntrackd, its own default.
+#: conntrackd's default UDP port.
 UDP_PORT = 3780
-#: The table with our packet rules.
+#: The nftables table that has the packet rules for conntrackd.
 TABLE = "hsmx_conntrack"
-#: Holding packets back expires after this time unless renewed, s, in case this process dies.
+#: The kernel stops holding packets back after this timeout unless it is renewed, s. This process might die.
 HOLD_TIMEOUT_S = 15
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
-#: Longest path of its socket, bytes; conntrackd would cut it.
+#: The maximum path length of conntrackd's control socket, bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
 
 
@@ -37,8 +37,8 @@ class ConntrackLink:
 
 
 @dataclass(frozen=True)
-class Received:
-    """What conntrackd has received on a link since its start (``size``: bytes), and whether it sends there."""
+class LinkCounters:
+    """conntrackd's counters for one link since its start (``size`` is in bytes), and whether it sends on that link."""
 
     size: int = 0
     packets: int = 0
@@ -50,10 +50,10 @@ class ConntrackConfig:
     """The configuration of the participant *conntrack*.
 
     :param program: conntrackd, as an absolute path.
-    :param directory: for its files; nobody else's.
+    :param directory: a directory that only conntrackd's files use.
     :param links: the sync link first; conntrackd sends on one at a time, and follows the other gateway's choice.
     :param lease_s: how long the kernel keeps addresses that nobody renews, s.
-    :param shared: addresses that are the gateway itself for its guests; connections to them end here and do not move.
+    :param shared: the shared addresses. Connections to them end on the gateway itself and are not replicated.
     """
 
     program: str
@@ -93,33 +93,33 @@ class ConntrackConfig:
         return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
 
     @property
-    def configuration(self) -> Path:
+    def config_file(self) -> Path:
         return self.directory / "conntrackd.conf"
 
     @property
-    def control(self) -> Path:
+    def control_socket(self) -> Path:
         return self.directory / "control"
 
     @property
-    def lock(self) -> Path:
+    def lock_file(self) -> Path:
         return self.directory / "lock"
 
     @property
-    def output(self) -> Path:
+    def output_file(self) -> Path:
         return self.directory / "output"
 
 
 def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
     """Return conntrackd's configuration.
 
-    :param own: this gateway's own addresses, whose connections do not move.
-    :param connections: how many the kernel may have (``nf_conntrack_max``).
-    :param first_port: of the link to begin with; empty: the sync link.
+    :param own: this gateway's own addresses, whose connections are not replicated.
+    :param connections: the size of the kernel's connection table (``nf_conntrack_max``).
+    :param first_port: the port of the link to use first; empty for the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
     channels = "\n".join(_render_channel(link, first=number == 0) for number, link in enumerate(links))
     ignored = sorted({*own, *setup.shared, *(checked_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
-    addresses = "\n".join(f"\t\t\t{_family(address)}_address {address}" for address in ignored)
+    addresses = "\n".join(f"\t\t\t{_get_family_name(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
 	Mode FTFW {{
@@ -137,9 +137,9 @@ General {{
 	LogFile Off
 	HashSize {max(1024, connections // 4)}
 	HashLimit {2 * connections}
-	LockFile {setup.lock}
+	LockFile {setup.lock_file}
 	UNIX {{
-		Path {setup.control}
+		Path {setup.control_socket}
 	}}
 	NetlinkBufferSize 2097152
 	NetlinkBufferSizeMaxGrowth 8388608
@@ -156,17 +156,17 @@ General {{
 """
 
 
-def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
-    """Return the chains of our table.
+def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
+    """Return the nftables chains that protect conntrackd's port and hold back unknown packets.
 
     conntrackd has no authentication, so its port accepts only the peer, and only on the links. While packets are *held*
-    back (see :func:`hold_commands`), packets of unknown connections are dropped, and so are those that would create a
-    conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New TCP
-    connections, echoes and traffic to this gateway's own addresses pass.
+    back (see :func:`build_hold_commands`), packets of unknown connections are dropped, and so are those that would
+    create a conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New
+    TCP connections, echoes and traffic to this gateway's own addresses pass.
     """
     peers = "\n".join(
-        f'        iifname "{link.port}" {_header(link.peer)} saddr {link.peer} {_header(link.own)} daddr {link.own} '
-        f"udp dport {UDP_PORT} accept"
+        f'        iifname "{link.port}" {_to_nft_family(link.peer)} saddr {link.peer} '
+        f"{_to_nft_family(link.own)} daddr {link.own} udp dport {UDP_PORT} accept"
         for link in setup.links
     )
     known = "\n".join(f"        {condition} accept" for condition in matching("daddr", list(own)))
@@ -189,7 +189,7 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     }}"""
 
 
-def hold_commands(on: bool) -> str:
+def build_hold_commands(on: bool) -> str:
     """Return the nft commands that hold packets of unknown connections back for a while, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
@@ -207,15 +207,15 @@ def parse_entry_counts(statistics: str) -> dict[str, int]:
     return counts
 
 
-def parse_link_counters(statistics: str) -> dict[str, Received]:
+def parse_link_counters(statistics: str) -> dict[str, LinkCounters]:
     """Return the counters of each link by its port, from what ``conntrackd -s link`` prints."""
     pattern = r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv"
     rows = re.findall(pattern, statistics)
-    return {port: Received(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
+    return {port: LinkCounters(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
 
 
 def _render_channel(link: ConntrackLink, first: bool) -> str:
-    family = _family(link.own)
+    family = _get_family_name(link.own)
     return f"""\
 	UDP{" Default" if first else ""} {{
 		{family}_address {link.own}
@@ -228,9 +228,9 @@ def _render_channel(link: ConntrackLink, first: bool) -> str:
 	}}"""
 
 
-def _family(address: Address) -> str:
+def _get_family_name(address: Address) -> str:
     return "IPv4" if isinstance(address, IPv4Address) else "IPv6"
 
 
-def _header(address: Address) -> str:
+def _to_nft_family(address: Address) -> str:
     return "ip" if isinstance(address, IPv4Address) else "ip6"

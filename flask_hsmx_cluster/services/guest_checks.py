@@ -32,7 +32,7 @@ _DNS_PORT = 53
 _DHCP_SERVER = 67
 _DHCP_CLIENT = 68
 _DNS_ERRORS = {2: "SERVFAIL", 3: "NXDOMAIN", 5: "REFUSED"}
-#: Type and class of a question.
+#: The record type and class of a DNS question.
 _A = (1, 1)
 _AAAA = (28, 1)
 _CHAOS_TXT = (16, 3)
@@ -41,12 +41,13 @@ _DHCP_ROUTER = 3
 _DHCP_TYPE = 53
 _DHCP_WANTED = 55
 _DHCP_END = 255
-#: Echo requests without data. The kernel makes the checksum for IPv6 only.
+#: ICMP echo requests without a payload. The kernel computes the checksum only for IPv6.
 _ECHO = bytes.fromhex("0800 b0ae 4750 0001")
 _ECHO_6 = bytes.fromhex("8000 0000 4750 0001")
 _ETH_P_ALL = 3
 _SO_ATTACH_FILTER = 26
-#: Classic BPF, from the IP header on. The guests' own traffic stays in the kernel.
+#: A classic BPF filter for packets to DHCP clients, with offsets from the IP header. It keeps other guest traffic out
+#: of this process.
 _TO_DHCP_CLIENTS = (
     (0x30, 0, 0, 9),
     (0x15, 0, 4, socket.IPPROTO_UDP),
@@ -56,10 +57,10 @@ _TO_DHCP_CLIENTS = (
     (0x06, 0, 0, 2048),
     (0x06, 0, 0, 0),
 )
-#: Consecutive failures that make a fault, and the retry delay after a failure, s.
+#: The number of consecutive failures that count as a fault, and the retry interval after a failure, s.
 MAX_FAILURES = 3
 RETRY_INTERVAL_S = 1.0
-#: After a change of role servers start and PPPoE dials: nothing is a fault for this long, s.
+#: Failures are ignored for this long after a role change, while servers start and PPPoE dials, s.
 GRACE_S = 10.0
 
 
@@ -75,17 +76,17 @@ class NotServed(Exception):
 
 
 def portal(address: str, port: int, path: str, limit_s: float) -> None:
-    """Ask for a page by HTTP. A redirect will do, because portals answer with one."""
+    """Request a page by HTTP. A redirect counts as success, because captive portals answer with redirects."""
     host = (f"[{address}]" if ":" in address else address) + ("" if port == 80 else f":{port}")
     page = f"http://{host}{path}"
     head = b""
     deadline = boot_time_s() + limit_s
-    with _expect_answer(page), socket.create_connection((address, port), limit_s) as connection:
+    with _report_socket_errors(page), socket.create_connection((address, port), limit_s) as connection:
         connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-        while len(head) < len("HTTP/1.1 200") and (more := _receive(connection, deadline)):
+        while len(head) < len("HTTP/1.1 200") and (more := _receive_before_deadline(connection, deadline)):
             head += more
-        with contextlib.suppress(OSError):  # a server logs a client that leaves early
-            while _receive(connection, deadline):
+        with contextlib.suppress(OSError):  # the server would log a client that disconnects early
+            while _receive_before_deadline(connection, deadline):
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
@@ -95,14 +96,14 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
 
 
 def dns(address: str, name: str, limit_s: float) -> None:
-    """Ask for the address of a name."""
+    """Resolve a name through the gateway's DNS server."""
     server = Sentence("DNS at %(address)s", address=address)
-    with _expect_answer(server):
+    with _report_socket_errors(server):
         try:
-            code, answers = _query(address, name, _AAAA if ":" in address else _A, limit_s)
+            code, answers = _query_dns(address, name, _AAAA if ":" in address else _A, limit_s)
         except TimeoutError:
             # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
-            _query(address, "version.bind", _CHAOS_TXT, limit_s)
+            _query_dns(address, "version.bind", _CHAOS_TXT, limit_s)
             raise NotServed(
                 Sentence("%(server)s gets no answer for %(name)s from its upstream servers.", server=server, name=name),
                 upstream=True,
@@ -116,21 +117,21 @@ def dns(address: str, name: str, limit_s: float) -> None:
 
 
 def dhcp(device: str, router: str, limit_s: float) -> None:
-    """Ask for an offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
+    """Request a DHCP offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
     deadline = boot_time_s() + limit_s
     number = os.urandom(4)
     offered = False
     with (
-        _expect_answer(Sentence("DHCP on %(device)s", device=device)),
-        _dhcp_listener(device) as listener,
+        _report_socket_errors(Sentence("DHCP on %(device)s", device=device)),
+        _open_dhcp_listener(device) as listener,
         socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as sender,
     ):
-        # The kernel gives a broadcast to the wire and to this machine's own servers.
+        # The kernel delivers a broadcast both to the network and to this machine's own servers.
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
         sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
-        sender.sendto(_build_discover(number, mac=listener.getsockname()[4]), ("255.255.255.255", 0))
+        sender.sendto(_build_dhcp_discover(number, mac=listener.getsockname()[4]), ("255.255.255.255", 0))
         with contextlib.suppress(TimeoutError):
-            while packet := _receive(listener, deadline):
+            while packet := _receive_before_deadline(listener, deadline):
                 reply = packet[(packet[0] & 15) * 4 + 8 :]
                 if (
                     reply[4:8] == number
@@ -147,9 +148,9 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
 
 
 def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
-    """Connect to the outside from an address of the guests' network, so that their routes and NAT apply."""
+    """Connect to an internet host from an address in the guests' network, so that the guests' routes and NAT apply."""
     switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
-    with _expect_answer(Sentence("Interface %(device)s", device=device)):
+    with _report_socket_errors(Sentence("Interface %(device)s", device=device)):
         if Path("/proc/sys", switch).read_text().strip() == "0":
             raise NotServed(Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch))
     try:
@@ -184,7 +185,7 @@ def answers_ping(address: str, limit_s: float) -> bool:
     with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_RAW, protocol) as connection:
         connection.connect((address, 0))
         connection.send(_ECHO_6 if is_ipv6 else _ECHO)
-        while packet := _receive(connection, deadline):
+        while packet := _receive_before_deadline(connection, deadline):
             if packet[-8:].startswith(b"\x81" if is_ipv6 else b"\0") and packet.endswith(_ECHO[4:]):
                 return True
     return False
@@ -192,49 +193,49 @@ def answers_ping(address: str, limit_s: float) -> bool:
 
 def own_address_beside(address: str, device: str) -> str:
     """Return this machine's address in the network of another address; empty if it has none."""
-    with contextlib.suppress(OSError), _udp_socket(address) as connection:
+    with contextlib.suppress(OSError), _open_udp_socket(address) as connection:
         if ":" in address:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_DONTROUTE, 1)
-        connection.connect((address, _DNS_PORT))  # nothing is sent
+        connection.connect((address, _DNS_PORT))  # a UDP connect sends no packet
         return "" if (own := str(connection.getsockname()[0])).startswith("fe80:") else own
     return ""
 
 
 @contextlib.contextmanager
-def _expect_answer(server: str) -> Iterator[None]:
+def _report_socket_errors(server: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         raise NotServed(Sentence("%(whom)s does not answer: %(why)s.", whom=server, why=cause_of(error))) from None
 
 
-def _udp_socket(address: str) -> socket.socket:
+def _open_udp_socket(address: str) -> socket.socket:
     return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
 
 
-def _receive(connection: socket.socket, deadline: float) -> bytes:
+def _receive_before_deadline(connection: socket.socket, deadline: float) -> bytes:
     if (left_s := deadline - boot_time_s()) <= 0:
         raise TimeoutError
     connection.settimeout(left_s)
     return connection.recv(65536)
 
 
-def _query(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tuple[int, int]:
+def _query_dns(address: str, name: str, kind: tuple[int, int], limit_s: float) -> tuple[int, int]:
     """Return the code of a DNS server's response, and how many answers it has (RFC 1035)."""
     deadline = boot_time_s() + limit_s
     number = os.urandom(2)
     labels = b"".join(bytes([len(label)]) + label for label in name.rstrip(".").encode().split(b"."))
-    with _udp_socket(address) as connection:
+    with _open_udp_socket(address) as connection:
         connection.connect((address, _DNS_PORT))
         connection.send(number + struct.pack("!HH6x", 0x0100, 1) + labels + struct.pack("!xHH", *kind))
-        while len(response := _receive(connection, deadline)) < 12 or response[:2] != number:
+        while len(response := _receive_before_deadline(connection, deadline)) < 12 or response[:2] != number:
             pass
     return response[3] & 15, int.from_bytes(response[6:8])
 
 
 @contextlib.contextmanager
-def _dhcp_listener(device: str) -> Iterator[socket.socket]:
+def _open_dhcp_listener(device: str) -> Iterator[socket.socket]:
     """Capture incoming and outgoing packets to DHCP clients on a port."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *instruction) for instruction in _TO_DHCP_CLIENTS))
     with socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, 0) as listener:
@@ -244,7 +245,7 @@ def _dhcp_listener(device: str) -> Iterator[socket.socket]:
         yield listener
 
 
-def _build_discover(number: bytes, mac: bytes) -> bytes:
+def _build_dhcp_discover(number: bytes, mac: bytes) -> bytes:
     """Return a DHCPDISCOVER with its UDP header. It asks for the answer as a broadcast."""
     message = struct.pack("!BBBx4s2xH16x16s192x", 1, 1, 6, number, 0x8000, mac) + _DHCP_COOKIE
     message = (message + bytes((_DHCP_TYPE, 1, 1, _DHCP_WANTED, 1, _DHCP_ROUTER, _DHCP_END))).ljust(300, b"\0")
@@ -261,7 +262,7 @@ def _parse_dhcp_options(data: bytes) -> Iterator[tuple[int, bytes]]:
 class ProbeState:
     """The results of one probe since the last role change."""
 
-    state: str = "unknown"  # good, doubtful, bad
+    state: str = "unknown"  # ``good``, ``doubtful`` or ``bad``
     problem: str = ""
     upstream: bool = False
     failures: int = 0
@@ -291,7 +292,7 @@ class ProbeState:
 
 
 class _Prober:
-    """One check in one role, with threads of its own: a server that hangs delays no other check.
+    """Runs one guest check in one role. It has its own threads, so a hanging server delays no other check.
 
     :param own: this gateway's own address next to each shared one. Only a passive gateway can look that up.
     :param in_use: the names of checks, each with an address that has passed it.
@@ -314,10 +315,10 @@ class _Prober:
             (self._probe_as_guest, self._probe_standby) if self.check.has_self_test else (self._probe_as_guest,)
         ):
             if self.address:
-                threading.Thread(target=self._repeat, args=(probe,), name=self.check.name, daemon=True).start()
+                threading.Thread(target=self._run_probe_loop, args=(probe,), name=self.check.name, daemon=True).start()
 
     def proof(self) -> Proof | None:
-        """Return the passive gateway's self-test as a proof; None if it has none, or only raises an alarm."""
+        """Return the passive gateway's self-test as a proof; None if the check has none, or only raises alarms."""
         check = self.check
         standby = self.standby
         if self.active or not self.address or not check.has_self_test or check.moves_role is False:
@@ -338,7 +339,7 @@ class _Prober:
             max_age_s=MAX_AGE_S + check.every_s + MAX_FAILURES * 2 * check.limit_s,
         )
 
-    def _repeat(self, probe: Callable[[], ProbeState]) -> None:
+    def _run_probe_loop(self, probe: Callable[[], ProbeState]) -> None:
         wait_s = retry_s = min(RETRY_INTERVAL_S, self.check.every_s)
         while not self.ended.wait(wait_s):
             wait_s = retry_s if probe().state == "doubtful" else self.check.every_s
@@ -351,7 +352,7 @@ class _Prober:
         return self.served
 
     def _reaches_active(self) -> bool:
-        """Without an echo, a fault may be this gateway's own cable or switch port."""
+        """Ping the active gateway. Without a reply, the fault may be in this gateway's own cable or switch port."""
         if self.check.kind == "uplink" or not own_address_beside(self.address, self._device):
             return False
         return answers_ping(self.address, self.check.limit_s)
@@ -410,7 +411,7 @@ class GuestChecks(Participant):
         self._probers: list[_Prober] = []
         self._own: dict[str, str] = {}
         self._in_use: set[tuple[str, str]] = set()
-        self._reached: set[str] = set()  #: addresses that the other gateway has ever answered on
+        self._reached: set[str] = set()  #: the addresses on which the peer has answered at least once
 
     def configure(self, data: Mapping[str, object]) -> None:
         self._setup = read(GuestChecksSetup, data)
@@ -430,11 +431,11 @@ class GuestChecks(Participant):
     def status(self) -> GuestChecksReport:
         probers = self._probers
         return {
-            "checks": [self._check_status(prober) for prober in probers],
+            "checks": [self._build_check_status(prober) for prober in probers],
             "proofs": [proof_to_json(proof) for prober in probers if (proof := prober.proof())],
         }
 
-    def _check_status(self, prober: _Prober) -> GuestCheckStatus:
+    def _build_check_status(self, prober: _Prober) -> GuestCheckStatus:
         # Some firewalls separate the gateways, so silence counts only if the address has answered before.
         served = prober.served if prober.active or prober.address in self._reached else ProbeState()
         return {

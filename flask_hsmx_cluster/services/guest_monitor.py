@@ -21,12 +21,12 @@ from .api import GuestCheckStatus, ProbeResult
 from .config import GuestCheck, ServicesConfig
 from .peer_api import GetGuestChecks, PeerGuestCheck, PeerGuestChecks
 
-#: Results are evaluated this often while something fails, and while all is well, s.
+#: The poll interval while a check fails, and while all checks pass, s.
 POLL_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 5.0
-#: The passive gateway is asked this often while all is well, s; otherwise at each poll.
+#: The interval for fetching the passive gateway's results while all checks pass, s. Otherwise each poll fetches them.
 PEER_POLL_INTERVAL_S = 10.0
-#: A result takes this long from one gateway's probe to the other one's evaluation, s.
+#: The maximum delay between one gateway's probe and the peer's evaluation of its result, s.
 MAX_LAG_S = 3.0
 #: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
 FAILURE_EXPIRY_S = 600.0
@@ -45,7 +45,7 @@ _REMEDIES = {
 
 
 def find_faults(own_results: Results, peer_results: PeerResults) -> Faults:
-    """Return what guests do not get from the active gateway, whichever gateway has found it."""
+    """Return the guest checks that fail on the active gateway, as probed by either gateway."""
     return {
         name: row["served"]
         for rows in (peer_results, own_results)
@@ -55,9 +55,9 @@ def find_faults(own_results: Results, peer_results: PeerResults) -> Faults:
 
 
 def find_failover_obstacle(check: GuestCheck, faults: Faults, own_results: Results, peer_results: PeerResults) -> str:
-    """Return why there is no failover for a fault; empty if there is one.
+    """Return why a fault must not cause a failover; empty if it should cause one.
 
-    :param faults: all :func:`find_faults`.
+    :param faults: the result of :func:`find_faults`.
     """
     peer_result = peer_results.get(check.name)
     if check.moves_role is False:
@@ -84,9 +84,9 @@ def find_failover_obstacle(check: GuestCheck, faults: Faults, own_results: Resul
 
 
 class GuestMonitor:
-    """Decides about a failover on the active gateway, and reports its results on the passive one.
+    """Evaluates the guest checks: the active gateway decides about a failover, the passive one reports its results.
 
-    :param get_results: returns this gateway's findings.
+    :param get_results: returns the results of this gateway's guest checks.
     """
 
     def __init__(
@@ -105,13 +105,14 @@ class GuestMonitor:
         self._next_fetch_at = (
             boot_time_s() + PEER_POLL_INTERVAL_S
         )  # the peer saw the services down while this agent restarted
-        self._fixable_since: dict[str, float] = {}  #: since when a failover promises to fix a check
+        self._fixable_since: dict[str, float] = {}  #: for each check: since when a failover is expected to fix it
         self._moving: set[str] = set()
         self._reported: set[str] = set()  #: checks ever reported to the decision core
-        self._failed: dict[str, float] = {}  #: checks that failed here while active, and when guests last suffered
+        #: The checks that failed here while active, and when guests were last affected.
+        self._failed: dict[str, float] = {}
         self._standby_bad: set[str] = set()
 
-    def every_s(self) -> float:
+    def get_poll_interval_s(self) -> float:
         """Return the time until the next poll."""
         troubled = self._failed or any(row["served"]["problem"] for row in self._get_results())
         return POLL_INTERVAL_S if troubled else IDLE_INTERVAL_S
@@ -119,7 +120,7 @@ class GuestMonitor:
     def poll(self) -> str:
         """Compare both gateways' results, and report the faults that a failover would fix."""
         now = boot_time_s()
-        own_results = self._own_results(active=True)
+        own_results = self._get_own_results(active=True)
         if not own_results:
             self._peer_results = {}
             self._next_fetch_at = now + PEER_POLL_INTERVAL_S
@@ -134,7 +135,9 @@ class GuestMonitor:
             if not find_failover_obstacle(self._checks[name], faults, own_results, self._peer_results)
         }
         self._moving = {
-            name for name, since in self._fixable_since.items() if now - since >= self._confirmation_delay_s(name)
+            name
+            for name, since in self._fixable_since.items()
+            if now - since >= self._compute_confirmation_delay_s(name)
         }
         self._reported |= self._moving
         for name in self._reported:
@@ -144,20 +147,20 @@ class GuestMonitor:
         return f"{len(faults)} of {len(self._checks)} fail"
 
     def status(self) -> list[GuestCheckStatus]:
-        """Return this gateway's findings, and on the active one the faults that only the passive one sees."""
-        faults = find_faults(self._own_results(active=True), self._peer_results)
+        """Return this gateway's results. The active gateway adds the faults that only the passive gateway detects."""
+        faults = find_faults(self._get_own_results(active=True), self._peer_results)
         return [{**row, "served": faults.get(row["name"], row["served"])} for row in self._get_results()]
 
     def health(self) -> list[HealthStatus]:
-        """Return the faults that count as ill health but are not reported to the decision core."""
+        """Return the failed checks that the health status shows but that cause no failover."""
         return [
             {"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
-            for name in find_faults(self._own_results(active=True), self._peer_results)
+            for name in find_faults(self._get_own_results(active=True), self._peer_results)
             if name not in self._moving
         ]
 
     def alarms(self) -> Iterator[Alarm]:
-        own_results = self._own_results(active=True)
+        own_results = self._get_own_results(active=True)
         peer_results = self._peer_results
         faults = find_faults(own_results, peer_results)
         for name, fault in faults.items():
@@ -193,23 +196,25 @@ class GuestMonitor:
                 continue
             yield Alarm(f"standby_{name}", "warning", text, _REMEDIES[self._checks[name].kind])
 
-    def _confirmation_delay_s(self, name: str) -> float:
-        """Return the time in which both gateways probe again. One sees a common fault, or its end, first."""
+    def _compute_confirmation_delay_s(self, name: str) -> float:
+        """Return the time until both gateways have probed again. One of them always notices a common fault first."""
         check = self._checks[name]
         return check.every_s + (3 if check.command and check.runs_on == "both" else 2) * check.limit_s + MAX_LAG_S
 
-    def _own_results(self, active: bool) -> Results:
+    def _get_own_results(self, active: bool) -> Results:
         return {row["name"]: row for row in self._get_results() if row["active"] is active}
 
     def _record_failures(self, own_results: Results, faults: Faults, now: float) -> None:
-        """Keep what failed here, so that the role does not come back for the same fault."""
-        standby = {name: row["standby"] for name, row in self._own_results(active=False).items()}
+        """Remember the checks that failed here, so that the same fault does not move the role back."""
+        standby = {name: row["standby"] for name, row in self._get_own_results(active=False).items()}
         repaired = {name for name in self._standby_bad if name in standby and standby[name]["state"] == "good"}
         self._standby_bad = {name for name, finding in standby.items() if finding["problem"]}
-        if self._peer_results:  # otherwise nobody probes from the guests' network, as during a handover
+        if self._peer_results:  # without the peer's results, as in a handover, no probe comes from the guests' network
             repaired |= {name for name, row in own_results.items() if row["served"]["state"] == "good"}
-        kept = {name: at for name, at in self._failed.items() if name not in repaired and now - at < FAILURE_EXPIRY_S}
-        self._failed = kept | {name: now for name, fault in faults.items() if not fault["upstream"]}
+        unrepaired = {
+            name: at for name, at in self._failed.items() if name not in repaired and now - at < FAILURE_EXPIRY_S
+        }
+        self._failed = unrepaired | {name: now for name, fault in faults.items() if not fault["upstream"]}
 
     def _fetch_peer_results(self, failing: bool) -> PeerResults:
         peer = self._heartbeat.snapshot()["peer"]
@@ -217,12 +222,14 @@ class GuestMonitor:
             return {}
         try:
             return self._rpc.send(GetGuestChecks(failing=failing))["checks"]
-        except ClusterError:  # an older version does not know the question
+        except ClusterError:  # a peer of an older version does not know this request
             return {}
 
     @handles(GetGuestChecks)
     def get_guest_checks(self, request: GetGuestChecks) -> PeerGuestChecks:
         self._failed = failed = {name: boot_time_s() if request.failing else at for name, at in self._failed.items()}
         return {
-            "checks": {name: {**row, "failed": name in failed} for name, row in self._own_results(active=False).items()}
+            "checks": {
+                name: {**row, "failed": name in failed} for name, row in self._get_own_results(active=False).items()
+            }
         }

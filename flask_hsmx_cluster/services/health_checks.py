@@ -29,7 +29,7 @@ POLL_INTERVAL_S = 0.2
 class _CheckResult:
     """The last result of a check.
 
-    :param problem: empty if all was well.
+    :param problem: empty if the check passed.
     """
 
     at: float
@@ -38,7 +38,7 @@ class _CheckResult:
 
 
 class Checks(Participant):
-    """The participant. Checks run on their own thread, so a slow check delays no step."""
+    """Runs the health checks on a separate thread, so that a slow check does not delay a role change."""
 
     name = CHECKS.name
     order = 70
@@ -56,7 +56,7 @@ class Checks(Participant):
         self._owner = setup.owner
         self._checks = list(setup.checks)
         has_callables = any(not check.command for check in self._checks)
-        self._runner.set_user(self.name, setup.runner if has_callables else (), self._owner)
+        self._runner.register_participant(self.name, setup.runner if has_callables else (), self._owner)
         self._runner.ensure_running()
         self._results = {}
         self._due = {}
@@ -70,12 +70,12 @@ class Checks(Participant):
     def status(self) -> ChecksReport:
         now = boot_time_s()
         return {
-            "checks": [self._check_status(check, now) for check in self._checks],
-            "proofs": [proof_to_json(self._proof(check)) for check in self._checks if check.moves_role],
-            "alarms": [alarm.as_dict() for alarm in self._alarms()],
+            "checks": [self._build_check_status(check, now) for check in self._checks],
+            "proofs": [proof_to_json(self._build_proof(check)) for check in self._checks if check.moves_role],
+            "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
 
-    def _alarms(self) -> Iterator[Alarm]:
+    def _build_alarms(self) -> Iterator[Alarm]:
         for check in self._checks:
             if (result := self._results.get(check.name)) and result.problem:
                 text = Sentence(
@@ -83,8 +83,8 @@ class Checks(Participant):
                 )
                 yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
 
-    def _proof(self, check: Check) -> Proof:
-        """Only a check that may move the role has a proof. The others may depend on the role."""
+    def _build_proof(self, check: Check) -> Proof:
+        """Return a check's proof. Only checks that may cause a failover have one; others may depend on the role."""
         name = check.name
         result = self._results.get(check.name)
         key = f"check_{name}"
@@ -95,10 +95,11 @@ class Checks(Participant):
             text = Sentence("Check %(name)s fails on the passive gateway.", name=name)
         else:
             text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
-        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)  # they run in turn
+        # The checks run one after another, so their timeouts add up.
+        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)
         return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
-    def _check_status(self, check: Check, now: float) -> CheckStatus:
+    def _build_check_status(self, check: Check, now: float) -> CheckStatus:
         result = self._results.get(check.name)
         return {
             "name": check.name,
@@ -113,7 +114,7 @@ class Checks(Participant):
         while True:
             for check in self._checks:
                 if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
-                    with contextlib.suppress(AppNotLoaded):  # nothing new is known
+                    with contextlib.suppress(AppNotLoaded):  # the check did not run, so its last result stays
                         self._results[check.name] = self._run_check(check)
                     self._due[check.name] = boot_time_s() + check.every_s
             time.sleep(POLL_INTERVAL_S)
@@ -121,7 +122,7 @@ class Checks(Participant):
     def _run_check(self, check: Check) -> _CheckResult:
         """Run a check.
 
-        :raises AppNotLoaded: it was not carried out.
+        :raises AppNotLoaded: the check could not be run.
         """
         try:
             if check.command:

@@ -30,22 +30,22 @@ from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
-#: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
+#: Restart back-off of the runner, s: the first and the maximum delay. The delay doubles until the app loads.
 MIN_RESTART_DELAY_S = 5.0
 MAX_RESTART_DELAY_S = 160.0
-#: The runner ends a call at its limit. Its reply may take this much longer, s.
+#: The runner kills a call at its timeout. The runner's reply may arrive this much later, s.
 REPLY_GRACE_S = 0.2
-#: An app that is not loaded after this time is an alarm, s.
+#: An alarm is raised if the app has not loaded within this timeout, s.
 LOAD_TIMEOUT_S = 60.0
 _UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
-#: A failure is shown until the hook has worked again, or for this long, s.
+#: A hook's failure is shown until the hook succeeds again, but at most this long, s.
 MAX_FAILURE_AGE_S = 24 * 3600.0
 
 
 class HookContext(TypedDict):
-    """What a hook learns of the role change."""
+    """The details of a role change that are passed to a hook."""
 
     step: str
     role: str
@@ -80,10 +80,10 @@ class Runner:
         self.ready = False  #: the app is loaded
         self.responsive_at: float | None = None  #: when the loaded app was last seen waiting for calls
 
-    def set_user(self, user: str, argv: Argv, owner: str) -> None:
-        """Register or unregister a user. :meth:`ensure_running` starts the runner.
+    def register_participant(self, user: str, argv: Argv, owner: str) -> None:
+        """Register or unregister a participant that needs the runner. :meth:`ensure_running` starts the runner.
 
-        :param argv: its command; empty: the user needs it no more.
+        :param argv: the runner's command; empty to unregister.
         :param owner: this gateway's state directory.
         """
         with self._process_lock:
@@ -100,23 +100,25 @@ class Runner:
                 self._stop()
 
     @property
-    def needed(self) -> bool:
+    def is_needed(self) -> bool:
         return bool(self._users)
 
     def ensure_running(self) -> None:
-        """Start it if it is needed and does not run. Only a thread that lasts may call this: the process ends with it.
+        """Start the runner if it is needed and not running.
 
-        :raises CommandFailed: it cannot be started.
+        Call this only from a long-lived thread: the runner dies with the thread that started it.
+
+        :raises CommandFailed: the runner cannot be started.
         """
         if not self._process_lock.acquire(blocking=False):
-            return  # another thread is starting or stopping it
+            return  # another thread is starting or stopping the runner
         try:
             if self._program is not None:
                 if self._program.code() is None:
                     if self.ready and self._program.is_responsive():
                         self.responsive_at = boot_time_s()
                     return
-                self._stop()  # what a callable has forked may keep the connection open
+                self._stop()  # a callable's child process may keep the connection open
             if self._users and boot_time_s() - self._started_at >= self._restart_delay_s:
                 self._start()
         finally:
@@ -139,7 +141,9 @@ class Runner:
             self._program = program
             self._socket = own_socket
             self._waiting = {}
-        threading.Thread(target=self._read, args=(own_socket, self._waiting), name="runner", daemon=True).start()
+        threading.Thread(
+            target=self._read_replies, args=(own_socket, self._waiting), name="runner", daemon=True
+        ).start()
 
     def call(self, number: int, limit_s: float, context: HookContext | None) -> None:
         """Run a callable and wait for it.
@@ -158,12 +162,13 @@ class Runner:
             program = self._program
             waiting[call_id] = answer
             message = {"id": call_id, "number": number, "limit_s": limit_s, "told": context}
-            with contextlib.suppress(OSError):  # then nobody answers
+            with contextlib.suppress(OSError):  # if sending fails, no reply will come
                 self._socket.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
         try:
             error = answer.result(limit_s + REPLY_GRACE_S)
         except TimeoutError:
-            if program is not None and program.code() is not None:  # what it has forked keeps the connection open
+            # A child process of the runner may keep the connection open.
+            if program is not None and program.code() is not None:
                 raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE_LOG) from None
             late = Sentence("it did not finish within %(seconds)s s and was killed.", seconds=f"{limit_s:.1f}")
             raise CommandFailed(late, Sentence("Find out what it is waiting for.")) from None
@@ -196,15 +201,15 @@ class Runner:
 
     def alarms(self) -> list[Alarm]:
         """Return the alarm if the app cannot be loaded."""
-        if not self.needed or self.ready or boot_time_s() - self._gone_at < LOAD_TIMEOUT_S:
+        if not self.is_needed or self.ready or boot_time_s() - self._gone_at < LOAD_TIMEOUT_S:
             return []
         remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
         return [Alarm("hooks_app", "critical", _NOT_LOADED, remedy)]
 
-    def _read(self, own_socket: socket.socket, waiting: dict[int, Future[str]]) -> None:
+    def _read_replies(self, own_socket: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
         with own_socket:
-            with contextlib.suppress(OSError):  # one that was killed with requests unread resets the connection
+            with contextlib.suppress(OSError):  # a runner that was killed with unread requests resets the connection
                 while data := own_socket.recv(65536):
                     with self._lock:
                         if self._socket is own_socket:
@@ -212,7 +217,7 @@ class Runner:
                             self._restart_delay_s = MIN_RESTART_DELAY_S
                     _dispatch_reply(data, waiting)
             with self._lock:
-                if self._socket is own_socket:  # the runner exited unasked
+                if self._socket is own_socket:  # the runner exited unexpectedly
                     self._mark_disconnected()
         while waiting:
             with contextlib.suppress(KeyError):  # the caller has just timed out
@@ -240,7 +245,7 @@ def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
 
 
 @dataclass
-class _Outcome:
+class _HookResult:
     """The result of a hook's last call."""
 
     at: float
@@ -260,7 +265,7 @@ class Hooks(Participant):
         self._runner = runner
         self._mark = ""
         self._running: Program | None = None
-        self._outcomes: dict[tuple[str, str], _Outcome] = {}
+        self._outcomes: dict[tuple[str, str], _HookResult] = {}
         self._is_passive = True
         self._obstacle = ""  # why a hook's command could not be run
         self._inspected_at: float | None = None
@@ -271,7 +276,7 @@ class Hooks(Participant):
         kill_leftovers(self._mark)
         self._hooks = sorted(setup.hooks, key=lambda hook: hook.order)
         has_callables = any(not hook.command for hook in self._hooks)
-        self._runner.set_user(self.name, setup.runner if has_callables else (), setup.owner)
+        self._runner.register_participant(self.name, setup.runner if has_callables else (), setup.owner)
         self._runner.ensure_running()
 
     def before_active(self) -> None:
@@ -294,25 +299,25 @@ class Hooks(Participant):
 
     def tick(self, now_s: float) -> None:
         if self._inspected_at is None or now_s - self._inspected_at >= startable.REINSPECT_INTERVAL_S:
-            self._obstacle = next(self._obstacles(), "")
+            self._obstacle = next(self._find_unrunnable_hooks(), "")
             self._inspected_at = now_s
         self._runner.ensure_running()
 
     def status(self) -> HooksReport:
         now = boot_time_s()
         return {
-            "ready": self._runner.ready or not self._runner.needed,
-            "hooks": [self._hook_status(hook, now) for hook in list(self._hooks)],
-            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
-            "proofs": [proof_to_json(self._proof())] if self._hooks and self._is_passive else [],
+            "ready": self._runner.ready or not self._runner.is_needed,
+            "hooks": [self._build_hook_status(hook, now) for hook in list(self._hooks)],
+            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._build_alarms(now))],
+            "proofs": [proof_to_json(self._build_proof())] if self._hooks and self._is_passive else [],
         }
 
-    def _obstacles(self) -> Iterator[str]:
+    def _find_unrunnable_hooks(self) -> Iterator[str]:
         for hook in self._hooks:
-            if hook.command and (why := startable.program_obstacle(hook.command)):
+            if hook.command and (why := startable.find_program_problem(hook.command)):
                 yield Sentence("Hook %(name)s (%(step)s) would fail: %(why)s", name=hook.name, step=hook.step, why=why)
 
-    def _proof(self) -> Proof:
+    def _build_proof(self) -> Proof:
         subject = Sentence("Hooks")
         observed_at = self._inspected_at
         if self._obstacle:
@@ -323,7 +328,7 @@ class Hooks(Participant):
             observed_at = self._runner.responsive_at
         return Proof("hooks", subject, True, Sentence("The hooks can be called on the passive gateway."), observed_at)
 
-    def _alarms(self, now: float) -> Iterator[Alarm]:
+    def _build_alarms(self, now: float) -> Iterator[Alarm]:
         if self._obstacle:
             yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):
@@ -344,7 +349,7 @@ class Hooks(Participant):
                     ),
                 )
 
-    def _hook_status(self, hook: Hook, now: float) -> HookStatus:
+    def _build_hook_status(self, hook: Hook, now: float) -> HookStatus:
         outcome = self._outcomes.get((hook.step, hook.name))
         return {
             "name": hook.name,
@@ -374,7 +379,7 @@ class Hooks(Participant):
                 failed.append(
                     Sentence("Hook %(name)s (%(step)s) failed: %(why)s", name=hook.name, step=step, why=error.message)
                 )
-            self._outcomes[step, hook.name] = _Outcome(began, boot_time_s() - began, error)
+            self._outcomes[step, hook.name] = _HookResult(began, boot_time_s() - began, error)
         if failed:
             raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
 

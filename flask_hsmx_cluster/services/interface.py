@@ -29,50 +29,52 @@ class Stage(StrEnum):
 
     @property
     def activates(self) -> bool:
-        """Whether it leads to the active role."""
+        """Whether this stage leads to the active role."""
         return self in (Stage.BEFORE_ACTIVE, Stage.ACTIVE)
 
 
 class Participant:
-    """Something that follows the role. It overrides only the steps that concern it.
+    """Base class of a component that reacts to role changes. A subclass overrides only the steps that it needs.
 
     A feature returns its participants from ``create_participants`` in its ``participant.py``, and plans their set-ups
     with :meth:`.ServicesManager.add_participant`. A participant may also handle requests to the worker.
 
-    A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again
-    (a handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway
-    that never was active, too.
+    A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again (a
+    handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway that
+    never was active, too.
     """
 
     name: str
     #: Participants become active in ascending order. A handover stops them in descending order.
     order: int
-    #: It must never run on both gateways, so a handover stops it first.
+    #: True if the participant must never run on both gateways. A handover stops such participants first.
     exclusive = False
 
     def configure(self, setup: Mapping[str, object]) -> None:
-        """Apply the participant's configuration; empty: nothing to do. Called on each change, at any stage.
+        """Apply the participant's configuration, which is empty if there is no work.
 
-        :raises ClusterError: it cannot be used.
+        Called on each change, at any stage.
+
+        :raises ClusterError: the configuration is unusable.
         """
 
     def before_active(self) -> None:
-        """The addresses are not there yet, and wait: a second at most for all participants."""
+        """Called before the shared addresses are added. All participants together may take one second."""
 
     def after_active(self) -> None:
-        """The addresses are there and announced."""
+        """Called after the shared addresses have been added and announced."""
 
     def before_passive(self) -> None:
-        """A handover on request: the addresses are still there, the other gateway waits. As quick as possible."""
+        """Called in a requested handover, before the shared addresses are removed. The peer waits, so be quick."""
 
     def after_passive(self) -> None:
-        """The addresses are gone. Nothing that must run on one gateway only may be left. All do it at the same time."""
+        """Stop all active-only work. Called on all participants in parallel, after the shared addresses are removed."""
 
     def stop_now(self) -> None:
-        """End at once what must run on one gateway only, whatever the thread is doing; no step begins it again before
-        the next before_active.
+        """Stop all active-only work at once, even while a step is running.
 
-        The agent is dead or silent, or the role has gone while an earlier step still runs.
+        No step may restart that work before the next ``before_active``. Called when the agent is dead or silent, or
+        when the role is lost while an earlier step still runs.
         """
 
     def tick(self, now_s: float) -> None:

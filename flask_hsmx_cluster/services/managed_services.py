@@ -21,14 +21,14 @@ from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import SERVICES, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
-#: Period of a service's status command, s.
+#: The interval between two runs of a service's status command, s.
 STATUS_INTERVAL_S = 3.0
-#: Restart back-off of a service that has died, s: first and longest wait. It doubles.
+#: Restart back-off of a service that has died, s: the first and the maximum delay. The delay doubles.
 MIN_RESTART_DELAY_S = 1.0
 MAX_RESTART_DELAY_S = 60.0
 #: Uptime after which earlier failures are forgotten, s.
 STABLE_UPTIME_S = 30.0
-#: A program in the foreground is given this long to end in a handover, and when the agent is silent, s.
+#: The stop timeouts of a foreground program, s: in a handover, and when the agent is silent.
 STOP_TIMEOUT_S = 0.4
 EMERGENCY_STOP_TIMEOUT_S = 0.2
 
@@ -37,7 +37,7 @@ _RETRIED = Sentence("It is retried automatically.")
 
 
 class ManagedService:
-    """One service at run time."""
+    """The run-time state of one declared service."""
 
     def __init__(self, service: Service, owner: str) -> None:
         self.service = service
@@ -48,12 +48,12 @@ class ManagedService:
         self.since = boot_time_s()
         self.failures = 0
         self.retry_at = float("-inf")
-        self.status_checked_at = UNKNOWN  #: when it was last known whether it runs
-        self.stale: ClusterError | None = None  #: why its refresh failed when this gateway became active
+        self.status_checked_at = UNKNOWN  #: when the service's status was last checked
+        self.stale: ClusterError | None = None  #: why the refresh command failed when this gateway became active
         self.refresh_at = float("-inf")
-        self.obstacle = ""  #: why it could not be started
+        self.obstacle = ""  #: why a takeover could not start the service
         self.inspected_at: float | None = None  #: when that was last checked; None while this gateway is active
-        self.observed_at = UNKNOWN  #: when it was last seen running or stopped
+        self.observed_at = UNKNOWN  #: when the service was last seen running or stopped
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return the commands for start, stop and status."""
@@ -67,7 +67,7 @@ class ManagedService:
         return self.service.start, self.service.stop, self.service.status
 
     def set_running(self, runs: bool) -> None:
-        """Record whether it runs."""
+        """Record whether the service is running."""
         if runs is not self.runs:
             self.runs = runs
             self.since = boot_time_s()
@@ -80,7 +80,7 @@ class ManagedService:
         self.failures = min(self.failures + 1, 10)
 
     def poll(self, now: float) -> None:
-        """Check whether it runs.
+        """Check whether the service is running.
 
         :param now: boot time, s.
         """
@@ -109,21 +109,21 @@ class ManagedService:
             self.failures = 0
             self.problem = None
 
-    def inspect(self, now: float) -> None:
-        """On the passive gateway: see whether a takeover could start it, when that is due."""
+    def check_startable(self, now: float) -> None:
+        """On the passive gateway: check periodically whether a takeover could start the service."""
         interval_s = REINSPECT_INTERVAL_S if self.obstacle else INSPECT_INTERVAL_S
         if self.inspected_at is not None and now - self.inspected_at < interval_s:
             return
         service = self.service
         commands = (service.run, service.start, service.stop, service.status, service.refresh)
-        obstacle = next(filter(None, (startable.program_obstacle(argv) for argv in commands if argv)), "")
+        obstacle = next(filter(None, (startable.find_program_problem(argv) for argv in commands if argv)), "")
         if service.unit and not obstacle:
-            obstacle = startable.unit_obstacle(service.unit, service.limit_s)
+            obstacle = startable.find_unit_problem(service.unit, service.limit_s)
         self.obstacle = obstacle
         self.inspected_at = now
 
     def proof(self, max_age_s: float) -> Proof:
-        """Return the passive gateway's proof that a takeover could start it."""
+        """Return the passive gateway's proof that a takeover could start the service."""
         name = self.service.name
         runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
@@ -131,7 +131,7 @@ class ManagedService:
         if self.inspected_at is None or self.observed_at == UNKNOWN:
             return Proof(key, subject, False, Sentence("Service %(name)s has not been checked yet.", name=name))
         if self.obstacle:
-            text = self.obstacle_text()
+            text = self.describe_start_problem()
         elif runs_on_both and self.runs:
             text = Sentence("Service %(name)s is running on the passive gateway.", name=name)
         elif runs_on_both:
@@ -143,7 +143,7 @@ class ManagedService:
         holds = not self.obstacle and self.runs is runs_on_both
         return Proof(key, subject, holds, text, min(self.inspected_at, self.observed_at), max_age_s)
 
-    def obstacle_text(self) -> str:
+    def describe_start_problem(self) -> str:
         return Sentence("Service %(name)s would fail at a takeover: %(why)s", name=self.service.name, why=self.obstacle)
 
     def refresh(self) -> None:
@@ -183,7 +183,8 @@ class FirmwareServices(Participant):
     def __init__(self) -> None:
         self._services: list[ManagedService] = []
         self._owner = ""
-        self._allowed: frozenset[str] = frozenset()  #: active-only services that may run: ``before``, ``after``
+        #: The start phases whose active-only services may run: ``before``, ``after``.
+        self._allowed: frozenset[str] = frozenset()
         self._detached: list[Program] = []  #: programs that are not waited for
         self._lock = threading.Lock()  # makes checking ``_allowed`` and starting atomic
 
@@ -193,16 +194,16 @@ class FirmwareServices(Participant):
         setup = read(ServicesSetup, data)
         self._owner = setup.owner or self._owner
         declared = setup.services
-        kept = {managed.service.name: managed for managed in self._services if managed.service in declared}
-        gone = [managed for managed in self._services if managed.service.name not in kept]
+        unchanged = {managed.service.name: managed for managed in self._services if managed.service in declared}
+        gone = [managed for managed in self._services if managed.service.name not in unchanged]
         kill_leftovers(
-            *(f"{self._owner}:{service.name}" for service in declared if service.run and service.name not in kept)
+            *(f"{self._owner}:{service.name}" for service in declared if service.run and service.name not in unchanged)
         )
-        self._services = [kept.get(service.name) or ManagedService(service, self._owner) for service in declared]
+        self._services = [unchanged.get(service.name) or ManagedService(service, self._owner) for service in declared]
         self._stop(gone)
 
     def before_active(self) -> None:
-        self._allow({"before"})
+        self._set_allowed_phases({"before"})
         try:
             self._start()
         finally:
@@ -211,30 +212,31 @@ class FirmwareServices(Participant):
                     managed.refresh()
 
     def after_active(self) -> None:
-        self._allow({"before", "after"})
+        self._set_allowed_phases({"before", "after"})
         self._start()
 
     def before_passive(self) -> None:
-        self._allow(())
+        self._set_allowed_phases(())
         for managed in self._services:
             managed.stale = None
-        self._stop(self._active_only())
+        self._stop(self._list_active_only_services())
 
     def after_passive(self) -> None:
         self.before_passive()
 
     def stop_now(self) -> None:
-        self._allow(())
-        for managed in self._active_only():
-            if not managed.service.run:  # goes on after the end of this process, if need be
+        self._set_allowed_phases(())
+        for managed in self._list_active_only_services():
+            if not managed.service.run:  # the stop command may outlive this process
                 managed.status_checked_at = UNKNOWN
                 self._start_detached(managed.commands()[1], managed.mark)
                 if managed.service.unit:  # the unit's stop timeout may be long
                     self._start_detached((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
         terminate_all(
-            [program for managed in self._active_only() if (program := managed.program)], EMERGENCY_STOP_TIMEOUT_S
+            [program for managed in self._list_active_only_services() if (program := managed.program)],
+            EMERGENCY_STOP_TIMEOUT_S,
         )
-        kill_leftovers(*(managed.mark for managed in self._active_only() if managed.service.run))
+        kill_leftovers(*(managed.mark for managed in self._list_active_only_services() if managed.service.run))
 
     def tick(self, now_s: float) -> None:
         for managed in self._services:
@@ -242,7 +244,7 @@ class FirmwareServices(Participant):
                 managed.obstacle = ""
                 managed.inspected_at = None
             else:
-                managed.inspect(now_s)
+                managed.check_startable(now_s)
             try:
                 managed.poll(now_s)
                 wanted = self._should_run(managed)
@@ -258,35 +260,36 @@ class FirmwareServices(Participant):
 
     def status(self) -> ServicesReport:
         services = [managed.status(self._should_run(managed)) for managed in list(self._services)]
-        alarms = [alarm.as_dict() for managed in list(self._services) for alarm in self._alarms(managed)]
-        max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._services)  # they are checked in turn
+        alarms = [alarm.as_dict() for managed in list(self._services) for alarm in self._build_alarms(managed)]
+        # The services are checked one after another, so their timeouts add up.
+        max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._services)
         proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._services)]
         return {"services": services, "alarms": alarms, "proofs": proofs}
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
     def _start_detached(self, argv: Argv, mark: str) -> None:
-        """Start a program that nobody waits for."""
+        """Start a program without waiting for it to exit."""
         self._detached = [program for program in self._detached if program.code() is None]
         try:
             self._detached.append(Program(argv, mark, captured=False, tied=False))
         except CommandFailed as error:  # the other services must still be stopped
             log.warning("%s", error.message)
 
-    def _allow(self, phases: Iterable[str]) -> None:
+    def _set_allowed_phases(self, phases: Iterable[str]) -> None:
         with self._lock:
             self._allowed = frozenset(phases)
 
     def _should_run(self, managed: ManagedService) -> bool:
         return managed.service.runs_on == "both" or managed.service.when in self._allowed
 
-    def _active_only(self) -> list[ManagedService]:
+    def _list_active_only_services(self) -> list[ManagedService]:
         return [managed for managed in reversed(self._services) if managed.service.runs_on == "active"]
 
     def _start(self) -> None:
         """Start the allowed services that are not running, in order.
 
-        :raises CommandFailed: one could not be started; the others are.
+        :raises CommandFailed: a service could not be started; the others were started.
         """
         failed: list[str] = []
         for managed in self._services:
@@ -321,13 +324,13 @@ class FirmwareServices(Participant):
     def _stop(self, services: Sequence[ManagedService]) -> None:
         """Stop services, all at the same time.
 
-        :raises CommandFailed: one could not be stopped; the others are.
+        :raises CommandFailed: a service could not be stopped; the others were stopped.
         """
         foreground = [managed for managed in services if managed.service.run and managed.program]
         stopping: list[tuple[ManagedService, Program]] = []
         failed: list[str] = []
 
-        def refused(managed: ManagedService, error: ClusterError) -> None:
+        def record_stop_failure(managed: ManagedService, error: ClusterError) -> None:
             managed.record_failure(error)
             failed.append(
                 Sentence("%(name)s could not be stopped: %(why)s", name=managed.service.name, why=error.message)
@@ -338,7 +341,7 @@ class FirmwareServices(Participant):
                 try:
                     stopping.append((managed, Program(managed.commands()[1], managed.mark)))
                 except CommandFailed as error:
-                    refused(managed, error)
+                    record_stop_failure(managed, error)
         terminate_all([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
         kill_leftovers(*(managed.mark for managed in foreground))
         for managed in foreground:
@@ -355,11 +358,11 @@ class FirmwareServices(Participant):
                 managed.observed_at = managed.status_checked_at
                 managed.set_running(False)
             except ClusterError as error:
-                refused(managed, error)
+                record_stop_failure(managed, error)
         if failed:
             raise CommandFailed(joined(failed), _RETRIED)
 
-    def _alarms(self, managed: ManagedService) -> list[Alarm]:
+    def _build_alarms(self, managed: ManagedService) -> list[Alarm]:
         wanted = self._should_run(managed)
         name = managed.service.name
         problem = managed.problem
@@ -372,7 +375,7 @@ class FirmwareServices(Participant):
             remedy = joined([stale.remedy, _RETRIED])
             return [Alarm(f"service_{name}", "critical", text, remedy)]
         if managed.obstacle and managed.runs is wanted:
-            return [Alarm(f"service_{name}", "warning", managed.obstacle_text(), startable.REMEDY)]
+            return [Alarm(f"service_{name}", "warning", managed.describe_start_problem(), startable.REMEDY)]
         if problem is None or not (managed.runs or wanted) or (managed.runs and wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:

@@ -29,7 +29,7 @@ from . import api, worker_api
 from .config import declared_services
 from .guest_monitor import GuestMonitor
 from .interface import Stage
-from .planner import ParticipantPlan, Planner, watchdog_timeout_s
+from .planner import ParticipantPlan, Planner, compute_watchdog_timeout_s
 from .process import ServicesProcess
 from .worker_api import Configure, GetReport, ParticipantKey, Report, WorkerReport, WorkerSetup
 
@@ -37,18 +37,18 @@ SET_UP_JOB = "services: set-up"
 POLL_JOB = "services: look"
 SET_UP_INTERVAL_S = 2.0
 POLL_INTERVAL_S = 1.0
-#: Replaces both periods while only a missing conntrackd could give them work, s.
+#: The interval of both jobs while their only work is to notice that conntrackd has been installed, s.
 ABSENT_INTERVAL_S = 5.0
-#: A process that runs and does not answer for so long is started again, s: longer than any step takes.
+#: A worker that does not answer within this timeout is restarted, s. No step takes this long.
 HANG_TIMEOUT_S = 90.0
-#: The worker ticks twice a second. Its last tick counts for this long, s.
+#: The maximum age of the worker's last tick, s. The worker ticks twice a second.
 MAX_TICK_AGE_S = 10.0
 
 PlanFunction = Callable[[Settings], ParticipantPlan | None]
 
 
 class ServicesManager(WorkerManager[ServicesProcess]):
-    """Configures the worker from the settings. It runs only if a participant has work."""
+    """Configures the services worker from the settings. The worker runs only if a participant has work."""
 
     DORMANT_JOBS = (SET_UP_JOB, POLL_JOB)
 
@@ -80,14 +80,14 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             worker_api.GUEST_CHECKS.name: self._planner.plan_guest_checks,
         }
         self._applied_setup: WorkerSetup | None = None
-        self._report = _empty_report()
+        self._report = _build_empty_report()
         self._conntrack_absent = False
         self._needs_proof = False
         self._answered_at = boot_time_s()
         self.registry = AlarmRegistry(store.record)
         self.guest_monitor: GuestMonitor | None = None
         if self._declared.guest_checks:
-            self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._guest_check_results)
+            self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._get_guest_check_results)
 
     def add_participant(self, key: ParticipantKey[Report], plan: PlanFunction) -> None:
         """Register a participant of another feature.
@@ -99,19 +99,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def periodic_jobs(self) -> Periodic:
         guests = self.guest_monitor
         return {
-            SET_UP_JOB: (partial(self._period_s, SET_UP_INTERVAL_S), self.set_up),
-            POLL_JOB: (partial(self._period_s, POLL_INTERVAL_S), self.poll),
-            **({"services: guests": (guests.every_s, guests.poll)} if guests else {}),
+            SET_UP_JOB: (partial(self._choose_interval_s, SET_UP_INTERVAL_S), self.set_up),
+            POLL_JOB: (partial(self._choose_interval_s, POLL_INTERVAL_S), self.poll),
+            **({"services: guests": (guests.get_poll_interval_s, guests.poll)} if guests else {}),
         }
 
     def is_needed(self) -> bool:
-        """Return whether anything follows the role."""
+        """Return whether any participant has work, so that the worker must run."""
         return self._client.follow
 
-    def _period_s(self, period_s: float) -> float:
+    def _choose_interval_s(self, period_s: float) -> float:
         return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         self.set_up(notify_heartbeat=False, within_s=START_TIMEOUT_S)
 
     def set_up(self, notify_heartbeat: bool = True, within_s: float | None = None) -> str:
@@ -132,13 +132,15 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             changed = follow != self._client.follow
             self._client.follow = follow
             if changed and notify_heartbeat:
-                afterwards.callback(self._cluster.reapply)  # its failure is not the worker's problem
+                afterwards.callback(self._cluster.reapply)  # an error of reapply must not be recorded as the worker's
             if settings is None or not plans:
-                afterwards.callback(self.update_alarms)  # the other job is dormant
+                afterwards.callback(self.update_alarms)  # the poll job, which normally updates them, is dormant
                 self._stop_worker(within_s)
                 return "nothing follows the role"
             setups = {name: write(plan.setup) for name, plan in plans.items()}
-            self._configure_worker(WorkerSetup(bound_s=watchdog_timeout_s(settings), participants=setups), within_s)
+            self._configure_worker(
+                WorkerSetup(bound_s=compute_watchdog_timeout_s(settings), participants=setups), within_s
+            )
             return "set up"
 
     def _plan_participants(self, settings: Settings) -> dict[str, ParticipantPlan]:
@@ -146,18 +148,19 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def _stop_worker(self, within_s: float | None) -> None:
         if self._worker.alive():
-            if self._applied_setup:  # packet rules and the like do not end with the process
+            if self._applied_setup:  # kernel state, such as packet rules, would outlive the worker
                 with suppress(ClusterError):
                     self._worker.send(Configure(setup={**self._applied_setup, "participants": {}}), within_s)
             self._worker.stop()
         self._applied_setup = None
-        self._report = _empty_report()
+        self._report = _build_empty_report()
 
     def _configure_worker(self, setup: WorkerSetup, within_s: float | None) -> None:
         if self._ensure_running():
             self._applied_setup = None
             self._answered_at = boot_time_s()
-            self._report = {**self._report, "ticked_at": None}  # its predecessor's ticks prove nothing
+            # The previous worker's ticks say nothing about the new worker.
+            self._report = {**self._report, "ticked_at": None}
         if setup != self._applied_setup:
             self._worker.send(Configure(setup=setup), within_s)
             self._applied_setup = setup
@@ -174,7 +177,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._problem = error
             if boot_time_s() - self._answered_at > HANG_TIMEOUT_S:
                 with self._lock:
-                    self._worker.stop()  # the next set-up starts it
+                    self._worker.stop()  # the next set-up restarts the worker
             raise
         finally:
             self.update_alarms()
@@ -182,7 +185,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._report["stage"]
 
     def _report_health(self) -> None:
-        """Let the decision core weigh the checks that may move the role."""
+        """Report to the decision core the results of the checks that may cause a failover."""
         report = self.report_of(worker_api.CHECKS)
         states = {check["name"]: check["state"] for check in report["checks"]} if report else {}
         for number, name in enumerate(self._client.checks):
@@ -233,12 +236,12 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def report_of(self, key: ParticipantKey[Report]) -> Report | None:
         """Return a participant's last report; None before the first."""
-        return key.report_in(self._report["participants"])
+        return key.extract_report(self._report["participants"])
 
     def conntrack_status(self) -> api.ConntrackStatus:
         return self.report_of(worker_api.CONNTRACK) or {}
 
-    def _guest_check_results(self) -> list[api.GuestCheckStatus]:
+    def _get_guest_check_results(self) -> list[api.GuestCheckStatus]:
         report = self.report_of(worker_api.GUEST_CHECKS)
         return report["checks"] if report else []
 
@@ -260,8 +263,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             *(Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ())),
         ]
 
-    def _stalled_alarms(self) -> Iterator[Alarm]:
-        """Yield an alarm if evidence has stopped coming, because nothing else would tell."""
+    def _build_stall_alarms(self) -> Iterator[Alarm]:
+        """Yield an alarm if the proofs are no longer updated. No other alarm would show that."""
         now = boot_time_s()
         for proof in self.proofs():
             if proof.observed_at is not None and now - proof.observed_at > proof.max_age_s:
@@ -274,7 +277,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 return
 
     def alarms(self) -> Iterator[Alarm]:
-        yield from self._stalled_alarms()
+        yield from self._build_stall_alarms()
         problem = self._problem
         if problem and self._client.follow:
             yield Alarm(
@@ -301,5 +304,5 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 yield Alarm(alarm["key"], alarm["severity"], alarm["text"], alarm["remedy"])
 
 
-def _empty_report() -> WorkerReport:
+def _build_empty_report() -> WorkerReport:
     return WorkerReport(stage="", ticked_at=None, participants={})

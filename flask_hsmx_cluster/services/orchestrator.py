@@ -20,20 +20,20 @@ log = logging.getLogger(__name__)
 #: services running on both gateways.
 BEFORE_STAGE_TIMEOUT_S = 1.0
 BEFORE_STEP_TIMEOUT_S = 0.5
-#: One participant is waited for this long in the other stages before the next one goes on, s.
+#: In the ``after_*`` stages, the next participant starts after this timeout even if the previous one is busy, s.
 AFTER_STEP_TIMEOUT_S = 60.0
 TICK_INTERVAL_S = 0.5
-#: How long stopping everything at once may take, s.
+#: The timeout of an emergency stop, s.
 STOP_TIMEOUT_S = 0.4
 
-#: Called with participant, step and error.
+#: The callback for a failed step. Its arguments are the participant's name, the step and the error.
 FailureCallback = Callable[[str, str, ClusterError], None]
-#: Takes a stage that has been reached, and the turn in which the agent wanted it.
+#: The callback for a reached stage. Its arguments are the stage and the number of the agent's request.
 StageCallback = Callable[[Stage, int], None]
 
 
 class _StepExecutor:
-    """A participant and its thread: one that hangs delays no other."""
+    """Runs one participant's steps on a separate thread, so that a hanging participant delays no other."""
 
     def __init__(self, participant: Participant) -> None:
         self.participant = participant
@@ -46,19 +46,19 @@ class _StepExecutor:
     def busy(self) -> bool:
         return self._last is not None and not self._last.done()
 
-    def submit(self, work: Callable[[], None]) -> Future[None]:
-        self._last = self._pool.submit(work)
+    def submit(self, run_step: Callable[[], None]) -> Future[None]:
+        self._last = self._pool.submit(run_step)
         return self._last
 
     def abort(self, stop: Callable[[], None]) -> threading.Thread:
-        """Run ``stop`` beside the step that is under way."""
+        """Run ``stop`` on another thread while the current step is still running."""
         thread = threading.Thread(target=stop, daemon=True)
         thread.start()
         self._aborts = [*(other for other in self._aborts if other.is_alive()), thread]
         return thread
 
     def await_aborts(self) -> None:
-        """Wait for the stops that were begun. One that hangs is waited for only once."""
+        """Wait for the running aborts to finish. A hanging abort is waited for only once."""
         waited = self._aborts
         deadline = boot_time_s() + AFTER_STEP_TIMEOUT_S
         for thread in waited:
@@ -80,23 +80,23 @@ class Orchestrator:
         self._reached = reached
         self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
-        #: The stage and turn that are reached or under way; None at the start, and after everything was stopped.
+        #: The stage and request number that are reached or in progress. None at the start and after an emergency stop.
         self._current: tuple[Stage, int] | None = None
-        self._stopping = threading.RLock()  # a signal may come to the thread that stops everything
+        self._stopping = threading.RLock()  # a signal handler may interrupt the thread that is in an emergency stop
         self._ticked_at: float | None = None
         threading.Thread(target=self._run, name="orchestrator", daemon=True).start()
 
     def request_stage(self, stage: Stage, turn: int) -> None:
         """Request a stage. A repeated request does nothing.
 
-        :param turn: changes with each new request of the agent.
+        :param turn: a number that changes with each new request of the agent.
         """
         with self._changed:
             self._wanted = (stage, turn)
             self._changed.notify_all()
 
     def configure(self, setups: Mapping[str, Mapping[str, object]]) -> None:
-        """Give each participant its part of the set-up, by name, and wait for it.
+        """Pass each participant its part of the set-up, and wait until all have applied it.
 
         :raises ClusterError: the first error; the other participants are still configured.
         """
@@ -137,7 +137,7 @@ class Orchestrator:
             return True
 
     def wait_until_idle(self, limit_s: float) -> None:
-        """Wait for what is under way, but no longer than a limit, s."""
+        """Wait until the running steps have finished, or until the timeout."""
         deadline = boot_time_s() + limit_s
         while (
             self._wanted != self._current or any(executor.busy for executor in self._executors)
@@ -195,7 +195,7 @@ class Orchestrator:
         is_before_stage = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
         step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else limit_s
         deadline = boot_time_s() + (limit_s if is_before_stage else float("inf"))
-        executors = self._executors if stage.activates else self._handover_order()
+        executors = self._executors if stage.activates else self._sort_for_handover()
         submitted = {
             executor: self._submit_step(executor, stage, stage.value)
             for executor in executors
@@ -203,7 +203,7 @@ class Orchestrator:
         }
         for executor in executors:
             future = submitted.get(executor) or self._submit_step(executor, stage, stage.value)
-            if not self._wait(
+            if not self._wait_for_step(
                 future, min(deadline, boot_time_s() + step_timeout_s), None if is_before_stage else stage
             ):
                 why = Sentence(
@@ -214,14 +214,14 @@ class Orchestrator:
                 )
                 self._failed(executor.participant.name, stage.value, ClusterError(why))
 
-    def _handover_order(self) -> list[_StepExecutor]:
-        """Return the lanes in the order in which they become passive."""
+    def _sort_for_handover(self) -> list[_StepExecutor]:
+        """Return the executors in the order in which their participants become passive."""
         return sorted(reversed(self._executors), key=lambda executor: not executor.participant.exclusive)
 
-    def _wait(self, future: Future[None], deadline: float, ticking: Stage | None) -> bool:
-        """Wait for a step, unless the agent wants something else meanwhile; False: it was too slow.
+    def _wait_for_step(self, future: Future[None], deadline: float, ticking: Stage | None) -> bool:
+        """Wait for a step to finish, or for the agent to request another stage. Return False on a timeout.
 
-        :param ticking: the other participants get ticks meanwhile, at this stage.
+        :param ticking: the stage at which the other participants keep getting ticks during the wait.
         """
         done = threading.Event()
 
@@ -230,14 +230,16 @@ class Orchestrator:
             with self._changed:
                 self._changed.notify_all()
 
-        def is_over() -> bool:
+        def is_done_or_superseded() -> bool:
             return done.is_set() or self._wanted != self._current
 
         future.add_done_callback(wake)
         while True:
             left_s = max(0.0, deadline - boot_time_s())
             with self._changed:
-                if self._changed.wait_for(is_over, left_s if ticking is None else min(left_s, TICK_INTERVAL_S)):
+                if self._changed.wait_for(
+                    is_done_or_superseded, left_s if ticking is None else min(left_s, TICK_INTERVAL_S)
+                ):
                     return True
             if boot_time_s() >= deadline:
                 return False
@@ -247,9 +249,9 @@ class Orchestrator:
     def _submit_step(self, executor: _StepExecutor, stage: Stage, step: str) -> Future[None]:
         participant = executor.participant
 
-        def work() -> None:
+        def run_step() -> None:
             if stage.activates:
-                executor.await_aborts()  # a late one would stop what this step starts, for the whole term
+                executor.await_aborts()  # a late abort would stop what this step starts, for the whole term
             if stage.activates != self._wanted[0].activates:
                 return  # the role has changed again while the step was queued
             try:
@@ -259,7 +261,7 @@ class Orchestrator:
                     log.exception("%s of %s failed", step, participant.name)
                 self._failed(participant.name, step, _to_cluster_error(error))
 
-        return executor.submit(work)
+        return executor.submit(run_step)
 
     def _abort_busy_steps(self) -> None:
         """On losing the role, abort participants that are still busy with an earlier step."""

@@ -25,10 +25,11 @@ from .worker_api import PASSIVE_INTERNET, PassiveInternetReport, PassiveInternet
 log = logging.getLogger(__name__)
 
 TABLE = "hsmx_passive_internet"
-#: Any other default route takes precedence. The protocol identifies ours (``ip route show proto 73``).
+#: The metric is so high that any other default route wins. The protocol number marks this route (``ip route show proto
+#: 73``).
 METRIC = "20000"
 PROTOCOL = "73"
-#: Periods, s: restoring route and rules; probing the target; probing it after a failure.
+#: Intervals, s: of restoring the route and rules, of probing the target, and of probing it after a failure.
 _RECONCILE_INTERVAL_S = 10.0
 _PROBE_INTERVAL_S = 60.0
 _PROBE_RETRY_INTERVAL_S = 10.0
@@ -40,7 +41,7 @@ _PROBE_TIMEOUT_S = 5.0
 class PassiveInternetConfig:
     """The configuration of the participant *passive_internet*.
 
-    :param marker: a file that is there while our route or rules may be in the kernel.
+    :param marker: a file that exists while this participant's route or rules may be in the kernel.
     :param target: host and port that the passive gateway has to reach.
     """
 
@@ -68,12 +69,12 @@ class PassiveInternetConfig:
 
     @property
     def family(self) -> tuple[str, str]:
-        """Return what ``ip`` and ``nft`` call the link's family."""
+        """Return the names that ``ip`` and ``nft`` use for the link's address family."""
         return ("-4", "ip") if isinstance(self.own, IPv4Address) else ("-6", "ip6")
 
 
-def rules(setup: PassiveInternetConfig, active: bool) -> str:
-    """Return the chains of our table for a role."""
+def render_nft_rules(setup: PassiveInternetConfig, active: bool) -> str:
+    """Return the nftables chains for the active or the passive role."""
     header = setup.family[1]
     port = setup.port
     peer = setup.peer
@@ -167,7 +168,7 @@ class PassiveInternet(Participant):
             self._next_probe_s = now_s + (
                 _PROBE_RETRY_INTERVAL_S if self._probe_result.get("state") == "unreachable" else _PROBE_INTERVAL_S
             )
-            # On its own thread: name resolution and the probe must not delay a role change.
+            # The probe has its own thread: name resolution and connecting must not delay a role change.
             self._probe_thread = threading.Thread(
                 target=self._probe_target, args=(self._setup,), name="outside", daemon=True
             )
@@ -189,7 +190,7 @@ class PassiveInternet(Participant):
             if self._setup is None or self._stopped or self._active is None:
                 return
             setup = self._setup
-            nftables.replace_table(TABLE, rules(setup, self._active))
+            nftables.replace_table(TABLE, render_nft_rules(setup, self._active))
             if not self._active:
                 run(
                     "ip",

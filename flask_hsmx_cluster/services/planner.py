@@ -24,7 +24,7 @@ from .worker_api import (
     ServicesSetup,
 )
 
-#: Where Debian has its daemons, which are not in everybody's path.
+#: Debian's directories for daemons, which are not in every user's PATH.
 _DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
 #: The kinds of links that only the gateways use, the preferred one first.
 DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
@@ -34,9 +34,9 @@ _WATCHDOG_LEASE_FRACTION = 0.75
 
 @dataclass(frozen=True)
 class ParticipantPlan:
-    """What a participant is to do.
+    """A participant's set-up, and how role changes depend on that participant.
 
-    :param setup: is passed to its ``configure`` as JSON.
+    :param setup: passed to the participant's ``configure`` as JSON.
     :param delays_activation: the addresses wait for its step ``before_active``.
     :param delays_handover: a handover waits for its step ``before_passive``.
     :param needs_proof: the passive gateway must prove that the worker follows its role.
@@ -48,7 +48,7 @@ class ParticipantPlan:
     needs_proof: bool = True
 
 
-def watchdog_timeout_s(settings: Settings) -> float:
+def compute_watchdog_timeout_s(settings: Settings) -> float:
     """Return how long the agent may be silent before the worker stops active-only services."""
     return _WATCHDOG_LEASE_FRACTION * settings.advanced.lease_s
 
@@ -69,18 +69,23 @@ class Planner:
 
     def is_conntrackd_missing(self, settings: Settings) -> bool:
         """Return whether connections should be replicated, but conntrackd is not installed."""
-        return bool(self._config.conntrack) and not find_conntrackd(self._config) and bool(self._direct_links(settings))
+        return (
+            bool(self._config.conntrack)
+            and not find_conntrackd(self._config)
+            and bool(self._list_direct_links(settings))
+        )
 
     def has_conntrackd_run(self) -> bool:
         return self._conntrack_directory.exists()
 
     def plan_conntrack(self, settings: Settings) -> ParticipantPlan | None:
         program = find_conntrackd(self._config)
-        links = self._direct_links(settings)
+        links = self._list_direct_links(settings)
         if not program or not links:
             return None
         cluster = self._cluster
-        # An MTU black hole is left out: were it only last, conntrackd would follow the other gateway back to it.
+        # Omit a link with an MTU black hole. If it were merely listed last, conntrackd would follow the peer back to
+        # it.
         avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
         virtual_ips = {str(vip.address.ip) for vip in settings.virtual_ips}
         setup = ConntrackSetup(
@@ -90,12 +95,12 @@ class Planner:
             lease_s=settings.advanced.lease_s,
             shared=sorted(virtual_ips | {str(network.address.ip) for network in settings.networks}),
         )
-        # A handover waits until the ends of connections are no longer replicated. conntrackd has a proof of its own.
+        # A handover waits until conntrackd has stopped replicating closed connections. conntrackd has a separate proof.
         return ParticipantPlan(setup, delays_handover=True, needs_proof=False)
 
     def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:
         marker = Path(self._config.state_dir, "passive-internet")
-        links = self._direct_links(settings)
+        links = self._list_direct_links(settings)
         if self._config.passive_internet and links:
             setup = PassiveInternetSetup(marker=str(marker), target=self._config.passive_internet, link=links[0])
         elif marker.exists():
@@ -135,7 +140,7 @@ class Planner:
         targets = tuple(_find_target(check, settings) for check in self._declared.guest_checks)
         return ParticipantPlan(GuestChecksSetup(targets)) if targets else None
 
-    def _direct_links(self, settings: Settings) -> list[LinkEnds]:
+    def _list_direct_links(self, settings: Settings) -> list[LinkEnds]:
         """Return both ends of each direct link; empty while there is no other gateway."""
         node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
@@ -149,17 +154,17 @@ class Planner:
 
 
 def _find_target(check: GuestCheck, settings: Settings) -> GuestCheckTarget:
-    """Return a check with the address that guests use on its port, and the device that has it."""
+    """Return a guest check together with the address to probe and the device that has this address."""
     virtual_ips = [vip for vip in settings.virtual_ips if vip.port == check.port]
     networks = [network for network in settings.networks if network.port == check.port]
-    network_address = _first_address(check, (network.address for network in networks))
-    virtual_ip = _first_address(check, (vip.address for vip in virtual_ips))
+    network_address = _find_first_address(check, (network.address for network in networks))
+    virtual_ip = _find_first_address(check, (vip.address for vip in virtual_ips))
     device = device_name(check.port) if any(vip.virtual_mac for vip in virtual_ips) else check.port
     if network_address:
         return GuestCheckTarget(check, network_address, device, fallback=virtual_ip)
     return GuestCheckTarget(check, virtual_ip, device)
 
 
-def _first_address(check: GuestCheck, shared: Iterable[IPv4Interface | IPv6Interface]) -> str:
+def _find_first_address(check: GuestCheck, shared: Iterable[IPv4Interface | IPv6Interface]) -> str:
     fitting = (address for address in shared if (address.version == 6) is check.ipv6 and not address.is_link_local)
     return next((str(address.ip) for address in fitting), "")

@@ -20,13 +20,13 @@ from ..core.linux.clock import boot_time_s
 from ..core.redaction import redacted_output
 from ..errors import ClusterError, cause_of
 
-#: The environment variable that holds the mark: a program's owner and purpose.
+#: The environment variable that marks a child process with its owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
-#: Characters of a program's last line that are shown.
+#: The maximum number of characters that are shown of a program's last output line.
 MAX_LINE_LENGTH = 200
-#: Bytes that a program may print while its output is kept; it cannot write more than that.
+#: The maximum size of a program's captured output, bytes. Further writes fail.
 MAX_OUTPUT = 1024 * 1024
-#: Bytes at the end of the output in which secrets are looked for. A private key fits.
+#: This many bytes at the end of the output are searched for secrets. That is enough for a private key.
 _TAIL_BYTES = 8192
 #: Options of setpriv. A threaded process cannot safely run Python between fork and exec.
 _TIED = ("--pdeathsig", "KILL")
@@ -34,16 +34,16 @@ _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
 
 
 class CommandFailed(ClusterError):
-    """A program of the firmware failed, or was not done in time."""
+    """A program of the firmware failed or timed out."""
 
     code = "command"
 
 
 class Program:
-    """A program that was started.
+    """A running or finished child process.
 
     :param argv: program and arguments.
-    :param mark: the value of its mark.
+    :param mark: the value of the environment variable :data:`MARK`, by which its leftover processes are found.
     :param captured: its output is kept, to be shown if it fails; else it goes to the agent's log.
     :param privileged: it keeps the agent's capabilities.
     :param environment: more variables for it.
@@ -67,7 +67,7 @@ class Program:
         self._output: FileIO | None = None
         options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
-            self._output = _bounded_file() if captured else None
+            self._output = _create_bounded_file() if captured else None
             self._process = subprocess.Popen(
                 ["setpriv", *options, "--", *argv] if options else argv,
                 stdin=subprocess.DEVNULL,
@@ -85,20 +85,20 @@ class Program:
             ) from None
 
     def code(self) -> int | None:
-        """Return its exit code; None while it runs."""
+        """Return the exit code; None while the program is running."""
         return self._process.poll()
 
     def is_responsive(self) -> bool:
-        """Return whether it runs, and is neither stopped nor stuck in the kernel."""
+        """Return whether the program is running, and is neither stopped nor stuck in the kernel."""
         try:
             return Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"S")
         except (OSError, IndexError):
             return False
 
     def wait(self, limit_s: float) -> int:
-        """Wait for its end and return its exit code.
+        """Wait for the program to exit, and return its exit code.
 
-        :raises CommandFailed: it was not done in time; it has been killed.
+        :raises CommandFailed: the program timed out and was killed.
         """
         try:
             return self._process.wait(max(0.0, limit_s))
@@ -117,7 +117,7 @@ class Program:
             self._close()
 
     def succeed(self, limit_s: float) -> None:
-        """Wait for its end.
+        """Wait for the program to exit successfully.
 
         :raises CommandFailed: it timed out, or exited with an error.
         """
@@ -134,37 +134,38 @@ class Program:
 
     def _close(self) -> None:
         """Keep the last line of the output after the program has ended."""
-        # only one of two waiting threads gets it
+        # if two threads are waiting, only one of them takes the output
         output = self._output
         self._output = None
         if output is not None:
             with output:
                 output.seek(0)
-                text = _last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
-            text = redacted_output(text, self.argv, os.environ).strip()  # before it is cut: alarms and events quote it
+                text = _extract_last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
+            # redact before truncating: alarms and events quote this line.
+            text = redacted_output(text, self.argv, os.environ).strip()
             line = text.splitlines()[-1] if text else ""
             self._last_line = printable_only(line)[-MAX_LINE_LENGTH:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal to it and all in its session, while it runs itself."""
+        """Send a signal to the program and the processes in its session, unless the program has exited."""
         if self._process.poll() is None:
             with contextlib.suppress(OSError):
                 os.killpg(self._process.pid, number)
 
 
-def _last_lines(output: bytes) -> bytes:
+def _extract_last_lines(output: bytes) -> bytes:
     """Return the last whole lines before any quoted row. Searching all output for secrets would delay heartbeats."""
     output = output.partition(b"\nDETAIL:")[0]
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
 
 
-def _bounded_file() -> FileIO:
+def _create_bounded_file() -> FileIO:
     """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
     return FileIO(file_io.memory_file("output", size=MAX_OUTPUT), "r+")
 
 
 def terminate_all(programs: Sequence[Program], limit_s: float) -> None:
-    """Send SIGTERM to all programs, and kill those that outlast the limit."""
+    """Send SIGTERM to all programs, and kill those that are still running after the timeout."""
     for program in programs:
         program.send(signal.SIGTERM)
     deadline = boot_time_s() + limit_s

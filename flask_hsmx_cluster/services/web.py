@@ -10,9 +10,9 @@ from . import text
 
 
 def register(_blueprint: Blueprint) -> None:
-    add_status_context(_status_context)
+    add_status_context(_build_status_context)
     add_status_parts("services", measured=True)
 
 
-def _status_context(status: Status) -> dict[str, object]:
+def _build_status_context(status: Status) -> dict[str, object]:
     return {"services": text.describe(status)}

@@ -25,16 +25,16 @@ from .orchestrator import Orchestrator
 from .worker_api import Configure, GetReport, WorkerReport
 
 log = logging.getLogger(__name__)
-#: Without a set-up the agent may be silent this long, s.
+#: The watchdog timeout until the agent has sent a set-up, s.
 WATCHDOG_TIMEOUT_S = 1.5
-#: Time for running steps when a passive agent stops, s; less than the agent waits.
+#: How long running steps may take when a passive agent stops, s. The agent waits longer than this.
 SHUTDOWN_TIMEOUT_S = 1.0
 #: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
 REPORT_INTERVAL_S = 600.0
 
 
 class ServicesWorker:
-    """Serves the agent until it goes."""
+    """The worker process that runs the participants until the agent disconnects."""
 
     def __init__(
         self,
@@ -61,14 +61,15 @@ class ServicesWorker:
         threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
         turn = None
         while (message := self._fast_socket.read()) is not None:
-            # When the agent sent it counts, not when this process came to read it.
+            # The watchdog uses the time at which the agent sent the message, not the time at which it was read.
             self._heard_at = max(self._heard_at, message["at"])
             if boot_time_s() - self._heard_at < self._watchdog_timeout_s:
-                request = SetStage(**message["arguments"])  # unchecked, because a failover waits for it
+                # The message is not validated, because a failover is waiting for it.
+                request = SetStage(**message["arguments"])
                 self._transition.reason = request.reason
                 self._transition.term = request.term
                 self._transition.released = request.released
-                if request.turn != turn:  # each keep-alive repeats the turn
+                if request.turn != turn:  # each keep-alive repeats the last request's number
                     turn = request.turn
                     self._transition.at = message["at"]
                 self._orchestrator.request_stage(Stage(request.stage), request.turn)
@@ -117,7 +118,7 @@ class ServicesWorker:
         last_message, at = self._last_errors.get(name, ("", float("-inf")))
         now = boot_time_s()
         if step == "tick" and (last_message == error.message or now - at < REPORT_INTERVAL_S):
-            return  # a repetition, even if its text differs
+            return  # this counts as a repeated error, even if its text differs
         self._last_errors[name] = error.message, now
         self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
@@ -125,7 +126,7 @@ class ServicesWorker:
         self._send_event(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
 
     def _send_event(self, event: StepFailedEvent | StageReachedEvent) -> None:
-        with contextlib.suppress(OSError):  # the agent has gone; the reading thread notices
+        with contextlib.suppress(OSError):  # the agent has disconnected, which the reading thread will notice
             self._fast_socket.write(event)
 
 

@@ -48,7 +48,7 @@ class ProofJson(TypedDict):
 
 
 class ParticipantReport(TypedDict, total=False):
-    """What any participant may report. Proofs count on the passive gateway."""
+    """The keys that any participant may report. Proofs are used only on the passive gateway."""
 
     alarms: list[AlarmJson]
     proofs: list[ProofJson]
@@ -70,7 +70,7 @@ class ParticipantKey(Generic[Report]):
     def __init__(self, name: str) -> None:
         self.name = name
 
-    def report_in(self, reports: Mapping[str, Any]) -> Report | None:
+    def extract_report(self, reports: Mapping[str, Any]) -> Report | None:
         report: Report | None = reports.get(self.name)
         return report
 
@@ -80,7 +80,7 @@ class ParticipantKey(Generic[Report]):
 
 @dataclass(frozen=True)
 class ServicesSetup:
-    """``owner`` is the state directory. It tells this gateway's processes from those of others on the machine."""
+    """The declared services. ``owner`` is the state directory, which marks the processes of this gateway."""
 
     owner: str = ""
     services: tuple[Service, ...] = ()
@@ -115,11 +115,11 @@ class ChecksReport(ParticipantReport):
 
 @dataclass(frozen=True)
 class GuestCheckTarget:
-    """A guest check, and where guests reach what it checks.
+    """A guest check, with the address and device that it probes.
 
     :param address: the shared address on the check's port; empty if the settings have none.
     :param device: where the active gateway has that address.
-    :param fallback: the virtual IP beside a guest network. It counts until the servers are set up for that network.
+    :param fallback: the virtual IP, which is accepted until the servers are set up for a new guest network.
     """
 
     check: GuestCheck
@@ -149,7 +149,7 @@ class LinkEnds(TypedDict):
 
 
 class ConntrackSetup(TypedDict):
-    """:class:`.ConntrackConfig` has the meaning of each key."""
+    """The set-up of conntrackd. :class:`.ConntrackConfig` explains each key."""
 
     program: str
     directory: str
@@ -163,7 +163,10 @@ class ConntrackReport(ConntrackStatus, ParticipantReport):
 
 
 class PassiveInternetSetup(TypedDict, total=False):
-    """With only ``marker``, leftover routes and rules are removed."""
+    """The set-up of the passive gateway's internet access.
+
+    With only ``marker``, leftover routes and rules are removed.
+    """
 
     marker: str
     target: str

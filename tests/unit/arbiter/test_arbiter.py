@@ -52,16 +52,16 @@ def ok(body: object) -> bytes:
 
 
 class Server:
-    """A server with TLS that wants a certificate, and answers what a test says.
+    """A TLS server that requires a client certificate and sends the replies that a test defines.
 
-    :param answer: the bytes to send for a path and a question; None: it closed unexpectedly.
+    :param answer: returns the bytes to send for a path and a request body, or None to close the connection.
     :param step_s: pause between any two bytes of an answer, s.
     """
 
     def __init__(self, authority: Authority, answer: Answer, address: str = "127.0.0.1", step_s: float = 0.0) -> None:
         self.answer = answer
         self.step_s = step_s
-        self.asked: list[str] = []
+        self.requested_paths: list[str] = []
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(*authority.certify("server", address))
         self.context.load_verify_locations(authority.ca)
@@ -98,7 +98,7 @@ class Server:
 
     def _serve(self, plain: socket.socket) -> None:
         self._open.add(plain)
-        with contextlib.suppress(OSError, ValueError), plain, self._encrypted(plain) as connection:
+        with contextlib.suppress(OSError, ValueError), plain, self._wrap_in_tls(plain) as connection:
             self._open.add(connection)
             file = connection.makefile("rb")
             while line := file.readline():
@@ -107,7 +107,7 @@ class Server:
                     if header.startswith(b"content-length:"):
                         length = int(header.split(b":")[1])
                 path = line.split()[1].decode()
-                self.asked.append(path)
+                self.requested_paths.append(path)
                 content = self.answer(path, json.loads(file.read(length)))
                 if content is None:
                     return
@@ -116,12 +116,12 @@ class Server:
                     if self._ended.wait(self.step_s):
                         return
 
-    def _encrypted(self, plain: socket.socket) -> ssl.SSLSocket:
+    def _wrap_in_tls(self, plain: socket.socket) -> ssl.SSLSocket:
         return self.context.wrap_socket(plain, server_side=True)
 
 
-class Model:
-    """What etcd answers, with one key."""
+class FakeEtcd:
+    """A fake etcd that stores one key."""
 
     def __init__(self) -> None:
         self.owner: str | None = None
@@ -149,13 +149,13 @@ class Model:
                 return ok(HEADER)
 
     def _txn(self, question: dict[str, Any]) -> dict[str, Any]:
-        def holds(etcd: dict[str, Any]) -> bool:
+        def is_comparison_true(etcd: dict[str, Any]) -> bool:
             if etcd["target"] == "CREATE":
                 return self.owner is None
             is_so = self.lease if etcd["target"] == "LEASE" else self.owner
             return self.owner is not None and is_so == etcd[etcd["target"].lower()]
 
-        met = all(holds(etcd) for etcd in question["compare"])
+        met = all(is_comparison_true(etcd) for etcd in question["compare"])
         (what,) = question["success" if met else "failure"]
         result: dict[str, Any] = {"succeeded": True} if met else {}
         if "request_txn" in what:
@@ -204,7 +204,7 @@ def client(result: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
 
 
 def test_first_owner_holds_the_key_until_it_releases_it(authority: Authority, serve: Any) -> None:
-    model = Model()
+    model = FakeEtcd()
     result = make_config(authority, serve(model).port)
     with client(result) as etcd, client(result) as other:
         assert etcd.hold("/k", "a", 6)
@@ -216,8 +216,8 @@ def test_first_owner_holds_the_key_until_it_releases_it(authority: Authority, se
         assert model.ttl == "6"
 
 
-def test_an_agent_that_was_restarted_takes_its_own_key_over(authority: Authority, serve: Any) -> None:
-    model = Model()
+def test_restarted_agent_reacquires_its_own_etcd_key(authority: Authority, serve: Any) -> None:
+    model = FakeEtcd()
     result = make_config(authority, serve(model).port)
     with client(result) as former, client(result) as present:
         assert former.hold("/k", "a", 6)
@@ -225,8 +225,8 @@ def test_an_agent_that_was_restarted_takes_its_own_key_over(authority: Authority
         assert model.lease == "7001"
 
 
-def test_a_lease_that_has_ended_is_replaced(authority: Authority, serve: Any) -> None:
-    model = Model()
+def test_expired_etcd_lease_is_replaced(authority: Authority, serve: Any) -> None:
+    model = FakeEtcd()
     with client(make_config(authority, serve(model).port)) as etcd:
         assert etcd.hold("/k", "a", 6)
         model.leases.clear()
@@ -234,9 +234,9 @@ def test_a_lease_that_has_ended_is_replaced(authority: Authority, serve: Any) ->
         assert etcd.hold("/k", "a", 6)
 
 
-def test_a_lease_that_is_shorter_than_the_settings_want_now_is_replaced(authority: Authority, serve: Any) -> None:
+def test_etcd_lease_is_replaced_when_the_configured_ttl_grows(authority: Authority, serve: Any) -> None:
     """An operator may lengthen the lease of the addresses while the two do not hear each other."""
-    model = Model()
+    model = FakeEtcd()
     with (
         client(make_config(authority, serve(model).port)) as etcd,
         client(make_config(authority, serve(model).port)) as other,
@@ -250,7 +250,7 @@ def test_a_lease_that_is_shorter_than_the_settings_want_now_is_replaced(authorit
         assert not other.hold("/k", "b", 17)
 
 
-def answers(content: bytes | None) -> Answer:
+def reply_with(content: bytes | None) -> Answer:
     return lambda path, question: content
 
 
@@ -274,11 +274,13 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
 
 
 @pytest.mark.parametrize("case", HOSTILE)
-def test_malformed_etcd_reply_raises_no_answer(authority: Authority, serve: Any, case: str) -> None:
+def test_malformed_etcd_reply_is_treated_as_no_answer(authority: Authority, serve: Any, case: str) -> None:
     content, expected = HOSTILE[case]
-    with client(make_config(authority, serve(answers(content)).port), 0.3 if expected == "timed out" else 5.0) as etcd:
+    with client(
+        make_config(authority, serve(reply_with(content)).port), 0.3 if expected == "timed out" else 5.0
+    ) as etcd:
         with pytest.raises(NoAnswer, match=expected):
-            etcd.look()
+            etcd.probe()
         with pytest.raises(NoAnswer):
             etcd.hold("/k", "a", 6)
 
@@ -286,10 +288,10 @@ def test_malformed_etcd_reply_raises_no_answer(authority: Authority, serve: Any,
 @pytest.mark.parametrize("status", [200, 503])
 @pytest.mark.parametrize("inner", [{"grpc_code": 14, "http_code": 503}, {"code": 14}])
 def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
-    server = serve(Model())
+    server = serve(FakeEtcd())
     with client(make_config(authority, server.port)) as etcd:
         etcd.hold("/k", "a", 6)
-        server.answer = answers(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
+        server.answer = reply_with(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
         with pytest.raises(NoAnswer, match=r": no leader$"):
             etcd.hold("/k", "a", 6)
 
@@ -306,9 +308,9 @@ def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, stat
 def test_error_message_of_each_etcd_version_is_reported(
     authority: Authority, serve: Any, body: object, expected: str
 ) -> None:
-    server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
+    server = serve(reply_with(ok(body).replace(b"200 OK", b"503 No")))
     with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer, match=f"status 503{expected}$"):
-        etcd.look()
+        etcd.probe()
 
 
 @pytest.mark.parametrize(
@@ -319,23 +321,23 @@ def test_error_message_of_each_etcd_version_is_reported(
         ([Usage.SERVER_AUTH, Usage.CLIENT_AUTH], "connection closed", False),
     ],
 )
-def test_a_certificate_for_servers_only_is_named_as_the_cause(
+def test_error_names_a_server_only_certificate_as_the_cause(
     authority: Authority, serve: Any, usages: list[Any], reason: str, named: bool
 ) -> None:
-    server = serve(answers(ok({"error": reason}).replace(b"200 OK", b"503 No")))
+    server = serve(reply_with(ok({"error": reason}).replace(b"200 OK", b"503 No")))
     server.context.load_cert_chain(*authority.certify("server", "127.0.0.1", usages=usages))
     with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
-        etcd.look()
+        etcd.probe()
     assert ("clientAuth" in raised.value.message) is named
 
 
-def messages(path: str, **parts: Any) -> Answer:
-    """Answer as the model does, but on one path with other parts."""
-    model = Model()
+def reply_with_changed_fields(path: str, **parts: Any) -> Answer:
+    """Return a handler that replies like the fake etcd, but replaces some fields on one path."""
+    model = FakeEtcd()
 
-    def answer(asked: str, question: dict[str, Any]) -> bytes:
-        content = model(asked, question)
-        return ok({**json.loads(content.split(b"\r\n\r\n")[1]), **parts}) if asked == path else content
+    def answer(request_path: str, question: dict[str, Any]) -> bytes:
+        content = model(request_path, question)
+        return ok({**json.loads(content.split(b"\r\n\r\n")[1]), **parts}) if request_path == path else content
 
     return answer
 
@@ -343,27 +345,31 @@ def messages(path: str, **parts: Any) -> Answer:
 @pytest.mark.parametrize(
     "answer",
     [
-        messages("/v3/lease/grant", TTL="5"),
-        messages("/v3/lease/grant", TTL=6),
-        messages("/v3/lease/grant", ID="-1"),
-        messages("/v3/lease/grant", ID="9" * 40),
-        messages("/v3/lease/grant", ID=None),
-        messages("/v3/kv/txn", succeeded="true", responses=[]),
-        messages("/v3/kv/txn", responses={}),
-        messages("/v3/kv/txn", responses=[{"response_txn": []}]),
-        messages("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
-        messages("/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]),
+        reply_with_changed_fields("/v3/lease/grant", TTL="5"),
+        reply_with_changed_fields("/v3/lease/grant", TTL=6),
+        reply_with_changed_fields("/v3/lease/grant", ID="-1"),
+        reply_with_changed_fields("/v3/lease/grant", ID="9" * 40),
+        reply_with_changed_fields("/v3/lease/grant", ID=None),
+        reply_with_changed_fields("/v3/kv/txn", succeeded="true", responses=[]),
+        reply_with_changed_fields("/v3/kv/txn", responses={}),
+        reply_with_changed_fields("/v3/kv/txn", responses=[{"response_txn": []}]),
+        reply_with_changed_fields("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
+        reply_with_changed_fields(
+            "/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]
+        ),
     ],
 )
-def test_an_answer_with_wrong_parts_grants_nothing(authority: Authority, serve: Any, answer: Answer) -> None:
+def test_etcd_reply_with_invalid_fields_does_not_grant_the_key(
+    authority: Authority, serve: Any, answer: Answer
+) -> None:
     with client(make_config(authority, serve(answer).port)) as etcd, pytest.raises(NoAnswer):
         etcd.hold("/k", "a", 6)
 
 
-def test_an_answer_that_trickles_in_is_cut_off(authority: Authority, serve: Any) -> None:
-    server = serve(answers(ok(HEADER)), step_s=0.05)
+def test_slowly_sent_etcd_reply_times_out(authority: Authority, serve: Any) -> None:
+    server = serve(reply_with(ok(HEADER)), step_s=0.05)
     with client(make_config(authority, server.port), 0.3) as etcd, pytest.raises(NoAnswer, match="timed out"):
-        etcd.look()
+        etcd.probe()
 
 
 def test_silent_server_times_out(authority: Authority) -> None:
@@ -372,7 +378,7 @@ def test_silent_server_times_out(authority: Authority) -> None:
         client(make_config(authority, silent.getsockname()[1]), 0.2) as etcd,
         pytest.raises(NoAnswer, match="timed out"),
     ):
-        etcd.look()
+        etcd.probe()
 
 
 def test_server_without_tls_gets_no_request(authority: Authority) -> None:
@@ -388,38 +394,38 @@ def test_server_without_tls_gets_no_request(authority: Authority) -> None:
         thread = threading.Thread(target=answer)
         thread.start()
         with client(make_config(authority, plain.getsockname()[1])) as etcd, pytest.raises(NoAnswer, match="TLS"):
-            etcd.look()
+            etcd.probe()
         thread.join()
-    assert received[0][:1] == b"\x16"  # a TLS handshake, no question
+    assert received[0][:1] == b"\x16"  # the first byte starts a TLS handshake, not an HTTP request
 
 
 def test_reconnect_after_a_closed_connection_uses_tls(
     authority: Authority, serve: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Left to itself, ``http.client`` connects again in the clear, and whoever is there would be believed."""
+    """By default ``http.client`` reconnects without TLS, and would trust any server at that address."""
     monkeypatch.setattr("http.client.HTTPConnection.connect", lambda _self: pytest.fail("it asks in the clear"))
-    server = serve(answers(ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
+    server = serve(reply_with(ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
     with client(make_config(authority, server.port)) as etcd:
-        etcd.look()
-        etcd.look()
-    assert len(server.asked) == 2
+        etcd.probe()
+        etcd.probe()
+    assert len(server.requested_paths) == 2
 
 
-def test_another_authority_another_address_or_no_certificate_is_refused(
+def test_tls_fails_with_a_wrong_ca_a_wrong_address_or_no_certificate(
     authority: Authority, serve: Any, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
     for server, result in (
-        (serve(Model()), lambda port: make_config(authority, port, ca=other.ca)),
-        (serve(Model(), address="127.0.0.9"), lambda port: make_config(authority, port)),
+        (serve(FakeEtcd()), lambda port: make_config(authority, port, ca=other.ca)),
+        (serve(FakeEtcd(), address="127.0.0.9"), lambda port: make_config(authority, port)),
     ):
         with client(result(server.port)) as etcd, pytest.raises(NoAnswer, match="certificate was rejected"):
-            etcd.look()
-        assert server.asked == []
-    server = serve(Model())
+            etcd.probe()
+        assert server.requested_paths == []
+    server = serve(FakeEtcd())
     with client(make_config(other, server.port, ca=authority.ca)) as etcd, pytest.raises(NoAnswer):
-        etcd.look()
-    assert server.asked == []
+        etcd.probe()
+    assert server.requested_paths == []
 
 
 def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path: Path) -> None:
@@ -429,34 +435,36 @@ def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path:
             client(make_config(authority, 1, ca=path)) as etcd,
             pytest.raises(NoAnswer, match="certificates cannot be used"),
         ):
-            etcd.look()
+            etcd.probe()
 
 
-def test_the_next_member_is_asked_and_remembered(authority: Authority, serve: Any) -> None:
+def test_client_falls_back_to_the_next_etcd_member_and_remembers_it(authority: Authority, serve: Any) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
-    server = serve(Model())
+    server = serve(FakeEtcd())
     with client(make_config(authority, port, server.port)) as etcd:
-        etcd.look()
+        etcd.probe()
         assert etcd.hold("/k", "a", 6)
         assert etcd._member_index == 1
 
 
 def test_closed_idle_connection_is_reopened(authority: Authority, serve: Any) -> None:
-    server = serve(Model())
+    server = serve(FakeEtcd())
     with client(make_config(authority, server.port)) as etcd:
-        etcd.look()
+        etcd.probe()
         server.hang_up()
-        etcd.look()
-        assert server.asked == ["/v3/kv/range"] * 2
+        etcd.probe()
+        assert server.requested_paths == ["/v3/kv/range"] * 2
 
 
 # The process, and the agent's hand on it -------------------------------------------------------------------
 
 
 @pytest.fixture
-def arbiter_client(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, ArbiterManager, Model, Server]]:
-    model = Model()
+def arbiter_client(
+    authority: Authority, serve: Any
+) -> Iterator[tuple[ArbiterClient, ArbiterManager, FakeEtcd, Server]]:
+    model = FakeEtcd()
     server = serve(model)
     arbiter_client = ArbiterClient(ArbiterProcess(), required=True)
     manager = ArbiterManager(make_config(authority, server.port, required=True), arbiter_client)
@@ -468,11 +476,11 @@ def arbiter_client(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterCl
 def receive_events(arbiter_client: ArbiterClient, count: int = 1) -> list[events.Event]:
     result: list[events.Event] = []
 
-    def enough() -> bool:
+    def has_enough_events() -> bool:
         result.extend(arbiter_client.receive() or ())
         return len(result) >= count
 
-    assert within(20, enough)
+    assert within(20, has_enough_events)
     return result
 
 
@@ -483,7 +491,7 @@ def test_verdict_carries_the_time_of_the_request(arbiter_client: Any) -> None:
     assert arbiter.ask(1, "c1", "a", timing)
     (first,) = receive_events(arbiter)
     assert (first.turn, first.word) == (1, ArbiterReply.GRANTED)
-    assert model.ttl == "7"  # 4.25 s, whole, and 2 s
+    assert model.ttl == "7"  # 4.25 s rounded up, plus 2 s
     model.owner = "Yg=="
     assert arbiter.ask(2, "c1", "a", timing)
     (second,) = receive_events(arbiter)
@@ -506,7 +514,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
         "word": None,
     }
     assert list(manager.preflight()) == list(manager.alarm_status()) == []
-    server.answer = answers(ok([]))
+    server.answer = reply_with(ok([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.SILENT
@@ -514,7 +522,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
     assert "not from etcd" in manager.status({"arbiter": "silent"})["text"]
     (finding,) = manager.preflight()
     assert not finding.blocking
-    assert list(manager.alarm_status()) == []  # not at once
+    assert list(manager.alarm_status()) == []  # the alarm is delayed
     arbiter.since -= ALARM_DELAY_S
     (alarm,) = manager.alarm_status()
     assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
@@ -522,7 +530,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
 
 
 def test_releasing_the_grant_does_not_change_reachability(authority: Authority) -> None:
-    """Without a lease nothing is asked."""
+    """Without a lease, the release sends no request to etcd."""
     messages: list[dict[str, Any]] = []
     line: Any = SimpleNamespace(write=messages.append)
     process = ArbiterWorker(line, line)
@@ -575,7 +583,7 @@ ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
     ],
 )
 def test_malformed_worker_message_ends_the_worker_but_not_the_agent(expected: dict[str, Any]) -> None:
-    """What talks to strangers may be taken by them; the loop, which keeps the addresses, goes on."""
+    """The worker talks to the network and could be compromised. The heartbeat loop must keep running."""
     link = ArbiterProcess()
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
@@ -591,7 +599,7 @@ def test_malformed_worker_message_ends_the_worker_but_not_the_agent(expected: di
         assert arbiter_client.answers is not True
 
 
-def test_without_an_arbiter_nothing_is_asked() -> None:
+def test_no_request_is_sent_without_an_arbiter() -> None:
     arbiter_client = ArbiterClient(None)
     assert arbiter_client.use is ArbiterUse.NONE
     assert arbiter_client.fileno() is None

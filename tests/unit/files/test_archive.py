@@ -71,13 +71,13 @@ def test_a_file_changed_while_passive_is_archived(gateway: Gateway, local_change
     assert gateway.archives() == [{"page": "own"}]
 
 
-def test_a_named_file_is_archived_too(gateway: Gateway) -> None:
+def test_locally_changed_file_is_archived_when_pulled_individually(gateway: Gateway) -> None:
     write_unnoticed(gateway.passive_root / "page")
     gateway.pull("page")
     assert gateway.archives() == [{"page": "own"}]
 
 
-def test_replicas_are_not_archived(gateway: Gateway) -> None:
+def test_unchanged_copies_of_the_peers_files_are_not_archived(gateway: Gateway) -> None:
     (gateway.active_root / "page").write_text("named")
     gateway.pull("page")
     (gateway.active_root / "page").chmod(0o750)
@@ -125,7 +125,7 @@ def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_do
     assert gateway.archives() == [{"page": "own"}]
 
 
-def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> None:
+def test_repeated_changes_of_one_file_do_not_evict_older_archives(gateway: Gateway) -> None:
     for number in range(MAX_ARCHIVES + 2):
         (gateway.passive_root / "page").write_text(f"own {number}")
         gateway.pull("page")
@@ -135,7 +135,9 @@ def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> No
 
 
 @pytest.mark.parametrize("kind", ["link", "file"])
-def test_an_archived_entry_is_no_parent_of_later_ones(gateway: Gateway, tmp_path: Path, kind: str) -> None:
+def test_later_files_are_not_archived_beneath_an_archived_link_or_file(
+    gateway: Gateway, tmp_path: Path, kind: str
+) -> None:
     elsewhere = tmp_path / "elsewhere"
     uploads = gateway.passive_root / "uploads"
     elsewhere.mkdir()

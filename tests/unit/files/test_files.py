@@ -17,19 +17,25 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.files import config, dry_run, rsync, ssh
-from flask_hsmx_cluster.files.config import Files, Tree, choose_transport, is_inside, reportable_paths
+from flask_hsmx_cluster.files.config import (
+    Files,
+    Tree,
+    choose_transport,
+    is_safe_relative_path,
+    select_reportable_paths,
+)
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
-from flask_hsmx_cluster.files.sync_state import SyncState, tree_status
+from flask_hsmx_cluster.files.sync_state import SyncState, build_tree_status
 from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 needs_rsync = pytest.mark.skipif(shutil.which("rsync") is None, reason="not installed: rsync")
 
 
-def configured(*trees: dict[str, Any], **more: Any) -> Config:
+def load_config(*trees: dict[str, Any], **more: Any) -> Config:
     return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "5.3", "HSMX_CLUSTER_FILES": list(trees), **more})
 
 
@@ -62,19 +68,19 @@ def test_invalid_files_config_is_refused_with_the_key_name(
     trees: list[dict[str, Any]], more: dict[str, Any], why: str
 ) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_") as raised:
-        configured(*trees, **more)
+        load_config(*trees, **more)
     assert why in raised.value.message, raised.value.message
 
 
-def test_no_link_leads_into_the_state_directory(tmp_path: Path) -> None:
+def test_tree_that_links_into_the_state_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "state").mkdir()
     (tmp_path / "portal").symlink_to("state")
     with pytest.raises(ConfigError, match="lie in one another"):
-        configured({"name": "a", "path": str(tmp_path / "portal")}, HSMX_CLUSTER_STATE_DIR=str(tmp_path / "state"))
+        load_config({"name": "a", "path": str(tmp_path / "portal")}, HSMX_CLUSTER_STATE_DIR=str(tmp_path / "state"))
 
 
 def test_files_config_survives_a_json_round_trip() -> None:
-    files = configured({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
+    files = load_config({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
     assert Files.from_json(files.to_json()) == files
     assert files.trees[0].exclude == ("*.tmp",)
     with pytest.raises(ConfigError):
@@ -88,7 +94,7 @@ def test_private_and_excluded_names_are_never_sent(name: str) -> None:
     assert config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name))
 
 
-def test_other_names_are_sent() -> None:
+def test_names_that_match_no_exclusion_are_sent() -> None:
     for name in ("index.html", "licences.html", "pem", "keyboard.js", "backups.html", "a.tmpx", "x\nkey"):
         assert not config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name)), name
 
@@ -102,7 +108,7 @@ def test_rsync_and_the_scan_exclude_the_same_names(tmp_path: Path) -> None:
     (source / "sub").mkdir(parents=True)
     for name in names:
         (source / "sub" / name).write_text("x")
-    (tmp_path / "rules").write_text(config.rsync_rules(patterns))
+    (tmp_path / "rules").write_text(config.render_exclude_rules(patterns))
     subprocess.run(["rsync", "-r", f"--exclude-from={tmp_path}/rules", f"{source}/", f"{tmp_path}/copy/"], check=True)
     leaves_out = config.compile_exclusions(patterns)
     expected = {name for name in names if not leaves_out.fullmatch(os.fsencode(name))}
@@ -112,7 +118,7 @@ def test_rsync_and_the_scan_exclude_the_same_names(tmp_path: Path) -> None:
 
 @given(st.text(max_size=60))
 def test_accepted_path_stays_inside_its_tree(path: str) -> None:
-    if is_inside(path):
+    if is_safe_relative_path(path):
         joined = os.path.normpath(f"/tree/{path}")
         assert joined == f"/tree/{path}"
         assert "\0" not in path
@@ -120,13 +126,13 @@ def test_accepted_path_stays_inside_its_tree(path: str) -> None:
 
 def test_paths_outside_the_tree_are_rejected() -> None:
     for path in ("", "/etc/passwd", "..", "a/../../b", "a//b", "./a", "a/", "a\0b", "x" * 2000, "\udc80", None, 7):
-        assert not is_inside(path), path
-    assert is_inside("a name\nin two lines")
-    assert is_inside("..a/b..")
-    assert reportable_paths({b"a", b"\xff"}) is None
-    assert reportable_paths(None) is None
-    assert reportable_paths({b"b", b"a"}) == ["a", "b"]
-    assert reportable_paths({b"%d" % number for number in range(201)}) is None
+        assert not is_safe_relative_path(path), path
+    assert is_safe_relative_path("a name\nin two lines")
+    assert is_safe_relative_path("..a/b..")
+    assert select_reportable_paths({b"a", b"\xff"}) is None
+    assert select_reportable_paths(None) is None
+    assert select_reportable_paths({b"b", b"a"}) == ["a", "b"]
+    assert select_reportable_paths({b"%d" % number for number in range(201)}) is None
 
 
 def test_malformed_peer_requests_are_refused() -> None:
@@ -157,20 +163,22 @@ def test_malformed_peer_requests_are_refused() -> None:
 
 
 def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
-    command = ssh.serve_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
-    line = ssh.authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
+    command = ssh.build_forced_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
+    line = ssh.render_authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
     assert line.startswith('restrict,from="192.0.2.1,192.0.2.2",command="/usr/bin/rsync --server --daemon ')
     assert line.endswith(f'" {KEY} hsmx-cluster\n')
     assert '\\"b\\"' in line
     assert line.count("\n") == 1
-    assert ssh.authorized_keys("", ["192.0.2.1"], command) == "" == ssh.authorized_keys(KEY, [], command)
-    assert ssh.known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
-    assert ssh.known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
-    shell = ssh.remote_shell("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
+    assert ssh.render_authorized_keys("", ["192.0.2.1"], command) == "" == ssh.render_authorized_keys(KEY, [], command)
+    assert ssh.render_known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
+    assert ssh.render_known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
+    shell = ssh.build_remote_shell("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
     assert "-b 192.0.2.2" in shell
     assert "'StrictHostKeyChecking=yes'" in shell
     assert "ControlPersist" in shell
-    assert "ControlPersist" not in ssh.remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), "the socket's path is too long"
+    assert "ControlPersist" not in ssh.build_remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), (
+        "the socket's path is too long"
+    )
 
 
 def test_rsync_daemon_is_read_only_and_admits_only_the_peer() -> None:
@@ -251,7 +259,7 @@ def test_deletions_beyond_the_limits_need_approval() -> None:
     assert not dry_run.needs_approval(1, 1000, is_pending=True)
 
 
-def test_a_dry_run_and_progress_are_read() -> None:
+def test_rsync_dry_run_and_progress_output_are_parsed() -> None:
     lines = [
         ">f.st......rw-rw-r-- recv 100 a",
         "cd+++++++++rwxrwxr-x recv 4096 sub/",
@@ -296,10 +304,10 @@ def test_manifest_digest_depends_only_on_names_and_contents(tmp_path: Path) -> N
     assert first_manifest.summary().digest != second_manifest.summary().digest
     (first / "c").unlink()
     assert first_manifest.update({b"c"}) == {b"c"}
-    assert not first_manifest.has(b"c")
+    assert not first_manifest.has_path(b"c")
 
 
-def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) -> None:
+def test_manifest_detects_a_change_with_the_same_size_and_mtime(tmp_path: Path) -> None:
     path = tmp_path / "a"
     path.write_text("1")
     manifest = Manifest(Tree("a", str(tmp_path)))
@@ -329,18 +337,18 @@ def test_inotify_reports_changed_paths(tmp_path: Path) -> None:
         watch.add(b"sub")
         (tmp_path / "sub" / "file").write_text("x")
         assert watch.take().written == {b"sub/file"}
-        assert watch.opened() == [b"new", b"sub/file"]
+        assert watch.take_opened_files() == [b"new", b"sub/file"]
     finally:
         watch.close()
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="not installed: openssh-client")
-def test_state_files_are_private_and_deleted_on_leaving(tmp_path: Path) -> None:
+def test_state_files_are_private_and_deleted_on_leaving_the_cluster(tmp_path: Path) -> None:
     state_files = StateFiles(str(tmp_path))
     tree = Tree("portal", "/srv/portal")
     key, secret = state_files.make_keys()
     assert state_files.make_keys() == (key, secret)
-    assert ssh.public_key(key) == key
+    assert ssh.parse_public_key(key) == key
     state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
     login = tmp_path / ".ssh" / "authorized_keys"
     assert KEY in login.read_text()
@@ -348,8 +356,8 @@ def test_state_files_are_private_and_deleted_on_leaving(tmp_path: Path) -> None:
         assert path.stat().st_mode & 0o077 == 0, path
     state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
     assert login.read_text() == "", "over the daemon nobody logs in"
-    state_files.new_backup("portal").mkdir()
-    state_files.forget()
+    state_files.choose_backup_path("portal").mkdir()
+    state_files.revoke_access()
     assert not login.exists()
     assert not state_files.key.exists()
     assert (state_files.directory / "aside").is_dir()
@@ -359,17 +367,17 @@ def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     state_files = StateFiles(str(tmp_path))
-    kept = []
+    backups = []
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
     real = time.gmtime
     for number in range(MAX_ARCHIVES + 3):
-        seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
+        seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven archives in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
-        kept.append(state_files.new_backup("portal"))
-        kept[-1].mkdir()
+        backups.append(state_files.choose_backup_path("portal"))
+        backups[-1].mkdir()
         state_files.prune_backups("portal")
-    assert [path for path in kept if path.exists()] == kept[3:]
+    assert [path for path in backups if path.exists()] == backups[3:]
     assert foreign.exists()
 
 
@@ -383,7 +391,7 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     )
 
     def state() -> str:
-        return str(tree_status("a", "/srv/a", "passive", sync_state, 10.0)["state"])
+        return str(build_tree_status("a", "/srv/a", "passive", sync_state, 10.0)["state"])
 
     assert state() == "waiting"
     sync_state.peer_digests = {"a": "d"}
@@ -407,10 +415,10 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     sync_state.report["results"] = {"a": asks}
     assert state() == "asks"
     sync_state.questions = ExchangeDigests.from_json({"trees": {}, "questions": {"a": 7}}).questions
-    active = tree_status("a", "/srv/a", "active", sync_state, 10.0)
+    active = build_tree_status("a", "/srv/a", "active", sync_state, 10.0)
     assert (active["state"], active["asks"], active["examples"]) == ("asks_there", 7, [])
     sync_state.questions = ExchangeDigests.from_json({"trees": {}}).questions
-    assert tree_status("a", "/srv/a", "active", sync_state, 10.0)["state"] == "behind"
+    assert build_tree_status("a", "/srv/a", "active", sync_state, 10.0)["state"] == "behind"
     for wrong in ({"a": "7"}, {"a": 0}, {1: 1}, [1]):
         with pytest.raises(RequestRefused):
             ExchangeDigests.from_json({"trees": {}, "questions": wrong})

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_paths
 from flask_hsmx_cluster.files.rsync import Source
-from flask_hsmx_cluster.files.ssh import serve_command
+from flask_hsmx_cluster.files.ssh import build_forced_command
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.worker_api import PeerKeys
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.skipif(not RSYNC or not shutil.which("ssh-keygen"), rea
 
 
 class Pair:
-    """An active gateway's tree and a passive one's; between them a shell that runs the forced command and no other."""
+    """The trees of an active and a passive gateway, connected by a shell that runs only the forced command."""
 
     def __init__(self, directory: Path, file_mb: int = 1024) -> None:
         self.passive_root = directory / "passive"
@@ -42,15 +42,15 @@ class Pair:
         for tree, state_files in zip(self.trees, (self._active_state, self._passive_state), strict=True):
             state_files.make_keys()
             state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("127.0.0.1",)), 22, True, RSYNC)
-        configuration = self._active_state.serve_configuration(False)
+        configuration = self._active_state.get_rsyncd_config_path(False)
         if os.geteuid() == 0:  # as root rsync would serve as nobody, who may not read the test's directory
             configuration = directory / "ssh.conf"
-            text = self._active_state.serve_configuration(False).read_text()
+            text = self._active_state.get_rsyncd_config_path(False).read_text()
             configuration.write_text(f"uid = 0\ngid = 0\n{text}")
         self.shell = directory / "shell"
         self.shell.write_text(
             f"#!/bin/sh\nexport SSH_CONNECTION='127.0.0.1 1 127.0.0.1 22'\n"
-            f"exec {serve_command(RSYNC, str(configuration))}\n"
+            f"exec {build_forced_command(RSYNC, str(configuration))}\n"
         )
         self.shell.chmod(0o700)
         self._ended: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -59,13 +59,13 @@ class Pair:
         threading.Thread(target=self.puller.run, daemon=True).start()
 
     def manifest(self, index: int) -> Manifest:
-        """Return what is known of the active gateway's tree (0) or the passive one's (1)."""
+        """Return the manifest of the active gateway's tree (0) or the passive one's (1)."""
         manifest = Manifest(self.trees[index])
         manifest.read()
         return manifest
 
     def pull(self, paths: list[str] | None = None) -> PullResult:
-        """Let both gateways look at their trees, and the passive one pull; return how that went."""
+        """Scan both trees, let the passive gateway pull, and return the result."""
         for index, state_files in enumerate((self._active_state, self._passive_state)):
             state_files.exclude_paths(self.trees[index], self.manifest(index).left_out)
         self.puller.queue_passes([Source("localhost", shell=str(self.shell))], {"portal": paths})
@@ -75,7 +75,7 @@ class Pair:
         return result
 
     def request_directly(self, path: str, *options: str) -> set[str]:
-        """Ask the active gateway for something as a hostile one would; return the names of what has come."""
+        """Request paths from the active gateway as a hostile peer would, and return the names of the received files."""
         target = self.passive_root.parent / "loot"
         shutil.rmtree(target, ignore_errors=True)
         argv = [RSYNC, f"--rsh={self.shell}", "-r", *options, f"localhost::portal/{path}", f"{target}/"]
@@ -210,16 +210,16 @@ def test_queued_paths_are_bounded() -> None:
     assert merge_paths({"a"}, None) is None
 
 
-def test_new_hard_links_and_symlinks_count_as_complete(tmp_path: Path) -> None:
+def test_new_hard_links_and_symlinks_are_not_expected_to_be_written(tmp_path: Path) -> None:
     manifest = Manifest(Tree("a", str(tmp_path)))
     (tmp_path / "file").write_text("x")
     (tmp_path / "other").hardlink_to(tmp_path / "file")
     (tmp_path / "link").symlink_to("file")
     (tmp_path / "written").write_text("half of it")
-    assert manifest.complete({b"other", b"link", b"written", b"gone"}) == {b"other", b"link"}
+    assert manifest.select_complete_paths({b"other", b"link", b"written", b"gone"}) == {b"other", b"link"}
 
 
-def test_a_plan_tells_files_and_directories_apart() -> None:
+def test_dry_run_summary_distinguishes_files_from_directories() -> None:
     lines = [f"*deleting  --------- del. 0 {name}" for name in ("d/", "a")]
     lines += [">f+++++++++rw-rw-r-- recv 4 b", "cd+++++++++rwxrwxr-x recv 4096 e/"]
     plan = dry_run.planned(dry_run.items(lines))

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.files.config import MAX_LINKS, Tree
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
-from flask_hsmx_cluster.files.tree_alarms import tree_alarms
+from flask_hsmx_cluster.files.tree_alarms import build_tree_alarms
 
 
 class Gateway:
@@ -37,8 +37,8 @@ class Gateway:
 
     def alarms(self, passive: Gateway) -> str:
         report = passive.report()
-        sync_state = SyncState(self.report(), manager._digests_of(report), manager._details_of(report))
-        return " ".join(alarm.text for alarm in tree_alarms(self.tree, "active", sync_state))
+        sync_state = SyncState(self.report(), manager._extract_digests(report), manager._extract_tree_details(report))
+        return " ".join(alarm.text for alarm in build_tree_alarms(self.tree, "active", sync_state))
 
 
 @pytest.fixture
@@ -52,20 +52,22 @@ def passive(tmp_path: Path) -> Gateway:
 
 
 @pytest.mark.parametrize("target", ["v1", "v1/page", "/usr/share"])
-def test_a_link_is_named_until_the_passive_gateway_has_it(active: Gateway, passive: Gateway, target: str) -> None:
+def test_symlink_raises_an_alarm_until_the_passive_gateway_has_it(
+    active: Gateway, passive: Gateway, target: str
+) -> None:
     (active.root / "current").symlink_to(active.root / target)
     assert "current is a link" in active.alarms(passive)
     (passive.root / "current").symlink_to(target)
     assert not active.alarms(passive)
 
 
-def test_a_link_that_was_repointed_on_one_gateway_is_named(active: Gateway, passive: Gateway) -> None:
+def test_symlink_with_different_targets_on_the_gateways_raises_an_alarm(active: Gateway, passive: Gateway) -> None:
     (active.root / "current").symlink_to("v2")
     (passive.root / "current").symlink_to("v1")
     assert "current is a link" in active.alarms(passive)
 
 
-def test_a_link_beyond_those_that_are_compared_is_named(active: Gateway, passive: Gateway) -> None:
+def test_symlink_beyond_the_comparison_limit_raises_an_alarm(active: Gateway, passive: Gateway) -> None:
     for number in range(MAX_LINKS):
         for gateway in (active, passive):
             (gateway.root / f"link{number}").symlink_to("v1")
@@ -74,7 +76,7 @@ def test_a_link_beyond_those_that_are_compared_is_named(active: Gateway, passive
     assert "zebra is a link" in active.alarms(passive)
 
 
-def test_a_link_to_a_place_that_the_agent_may_not_enter_is_named(
+def test_symlink_to_an_inaccessible_directory_raises_an_alarm(
     active: Gateway, passive: Gateway, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     closed = tmp_path / "closed"
@@ -90,7 +92,7 @@ def test_a_link_to_a_place_that_the_agent_may_not_enter_is_named(
     assert "uploads is a link" in active.alarms(passive)
 
 
-def test_links_without_data_and_the_passive_gateways_own_are_no_fault(active: Gateway, passive: Gateway) -> None:
+def test_symlinks_without_data_or_only_on_the_passive_gateway_raise_no_alarm(active: Gateway, passive: Gateway) -> None:
     for name, target in {"dangling": "nothing", "loop": "loop", "log": "/dev/null"}.items():
         (active.root / name).symlink_to(target)
     (passive.root / "former").symlink_to("v1")

@@ -54,7 +54,7 @@ def start_manager(gateway: Gateway, worker: OfflineWorker, root: Path) -> FilesM
     return manager
 
 
-def state_of(manager: FilesManager) -> str:
+def get_tree_state(manager: FilesManager) -> str:
     return manager.status()["trees"][0]["state"]
 
 
@@ -63,7 +63,7 @@ def test_equal_trees_are_synchronised_and_a_change_is_pulled(
 ) -> None:
     active = start_manager(world.a, workers[0], tmp_path / "active")
     passive = start_manager(world.b, workers[1], tmp_path / "passive")
-    assert within(20, lambda: passive.compare() and state_of(passive) == state_of(active) == "synchronised")
+    assert within(20, lambda: passive.compare() and get_tree_state(passive) == get_tree_state(active) == "synchronised")
     (tmp_path / "active" / "new").write_text("x")
     expected = Pull(
         routes=[("10.9.0.2", "10.9.0.1"), ("10.8.0.2", "10.8.0.1")], trees={"portal": ["new"]}, repair=False
@@ -75,6 +75,6 @@ def test_peer_without_files_is_reported_as_undeclared(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
     passive = start_manager(world.b, workers[1], tmp_path / "passive")
-    assert within(20, lambda: passive.compare() and state_of(passive) == "undeclared")
+    assert within(20, lambda: passive.compare() and get_tree_state(passive) == "undeclared")
     with pytest.raises(RequestRefused, match="declares no files"):
         world.a.service.files_sync()

@@ -48,7 +48,7 @@ def summary(root: Path) -> Summary:
         ("süb", 0o711, 0o771),
     ],
 )
-def test_a_changed_mode_arrives(gateway: Gateway, name: str, original: int, copy: int) -> None:
+def test_changed_file_mode_is_replicated(gateway: Gateway, name: str, original: int, copy: int) -> None:
     (gateway.active_root / name).chmod(original)
     assert summary(gateway.active_root).digest == summary(gateway.passive_root).digest, "as former versions compute it"
     assert summary(gateway.active_root).modes != summary(gateway.passive_root).modes
@@ -57,7 +57,7 @@ def test_a_changed_mode_arrives(gateway: Gateway, name: str, original: int, copy
     assert summary(gateway.active_root).modes == summary(gateway.passive_root).modes
 
 
-def test_a_copy_that_was_closed_to_its_group_is_opened_again(gateway: Gateway) -> None:
+def test_pull_restores_the_group_permissions_of_a_copy(gateway: Gateway) -> None:
     (gateway.passive_root / "süb" / "file").chmod(0o604)
     gateway.pull()
     assert mode(gateway.passive_root / "süb" / "file") == 0o664
@@ -81,7 +81,7 @@ def test_entries_of_another_user_are_recreated(gateway: Gateway, monkeypatch: py
     assert sorted(os.listdir(gateway.passive_root / "süb")) == ["file", "own.pem"]
 
 
-def test_no_mode_is_set_through_a_link(tmp_path: Path) -> None:
+def test_setting_a_mode_does_not_follow_symlinks(tmp_path: Path) -> None:
     (tmp_path / "private").mkdir()
     (tmp_path / "private" / "file").touch(mode=0o600)
     (tmp_path / "directory").symlink_to("private")

@@ -6,25 +6,25 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.files.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, Evidence
+from flask_hsmx_cluster.files.proof import MAX_LAG_S, PROBE_AGE_S, Comparison, SyncEvidence
 
 EQUAL = Comparison(at=100.0, equal=True, pulled_at=95.0, complete=True)
 LATER = 101.0 + MAX_LAG_S
 
 
-def evidence_of(comparison: Comparison) -> Evidence:
-    evidence = Evidence("portal")
+def make_evidence(comparison: Comparison) -> SyncEvidence:
+    evidence = SyncEvidence("portal")
     evidence.record_comparison(comparison, comparison.at)
     return evidence
 
 
-def test_nothing_is_proven_before_a_comparison() -> None:
-    proof = Evidence("portal").proof(100.0)
+def test_sync_proof_does_not_pass_before_the_first_comparison() -> None:
+    proof = SyncEvidence("portal").proof(100.0)
     assert (proof.key, proof.holds, proof.observed_at) == ("files_portal", False, None)
 
 
-def test_the_proof_is_as_old_as_the_last_pass() -> None:
-    evidence = evidence_of(EQUAL)
+def test_sync_proof_has_the_timestamp_of_the_last_pass() -> None:
+    evidence = make_evidence(EQUAL)
     assert (evidence.proof(LATER).holds, evidence.proof(LATER).observed_at) == (True, 95.0)
     assert not evidence.needs_probe(LATER)
     assert evidence.needs_probe(96.0 + PROBE_AGE_S)
@@ -40,12 +40,12 @@ def test_the_proof_is_as_old_as_the_last_pass() -> None:
     ],
     ids=["never pulled", "cannot pull", "unreadable", "different"],
 )
-def test_proof_fails_for_a_faulty_comparison(comparison: Comparison) -> None:
-    assert not evidence_of(comparison).proof(LATER).holds
+def test_sync_proof_fails_if_the_comparison_finds_a_fault(comparison: Comparison) -> None:
+    assert not make_evidence(comparison).proof(LATER).holds
 
 
 def test_proof_fails_if_a_change_does_not_arrive_in_time() -> None:
-    evidence = evidence_of(EQUAL)
+    evidence = make_evidence(EQUAL)
     evidence.record_change(100.5)
     evidence.record_comparison(EQUAL, began_at=100.4)
     assert evidence.proof(101.0).holds
@@ -55,8 +55,10 @@ def test_proof_fails_if_a_change_does_not_arrive_in_time() -> None:
 @pytest.mark.parametrize(
     ("complete", "arrives", "holds"), [(True, True, True), (True, False, False), (False, True, False)]
 )
-def test_a_busy_directory_is_proven_while_its_changes_arrive(complete: bool, arrives: bool, holds: bool) -> None:
-    evidence = evidence_of(EQUAL)
+def test_sync_proof_passes_for_a_busy_directory_while_its_changes_arrive(
+    complete: bool, arrives: bool, holds: bool
+) -> None:
+    evidence = make_evidence(EQUAL)
     for now in range(101, 160):
         evidence.record_change(now)
         evidence.record_comparison(Comparison(now, pulled_at=now - 1 if arrives else 95.0, complete=complete), now)
@@ -65,9 +67,9 @@ def test_a_busy_directory_is_proven_while_its_changes_arrive(complete: bool, arr
 
 
 def test_failed_passes_are_retried_with_back_off() -> None:
-    evidence = evidence_of(replace(EQUAL, complete=False))
+    evidence = make_evidence(replace(EQUAL, complete=False))
     assert [now for now in range(100, 140) if evidence.claim_full_pass(now)] == [100, 101, 102, 104, 108, 116, 126, 136]
 
 
-def test_a_directory_that_an_upgrade_adds_blocks_no_failover() -> None:
-    assert evidence_of(Comparison(100.0, declared=False)).proof(LATER).holds
+def test_directory_added_by_an_upgrade_does_not_block_a_failover() -> None:
+    assert make_evidence(Comparison(100.0, declared=False)).proof(LATER).holds

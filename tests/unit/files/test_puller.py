@@ -14,10 +14,10 @@ import pytest
 
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files import puller as pullers
-from flask_hsmx_cluster.files.config import STAGING, Tree, rsync_rules
+from flask_hsmx_cluster.files.config import STAGING, Tree, render_exclude_rules
 from flask_hsmx_cluster.files.puller import Puller, PullResult
 from flask_hsmx_cluster.files.rsync import Source, serve_text
-from flask_hsmx_cluster.files.ssh import serve_command
+from flask_hsmx_cluster.files.ssh import build_forced_command
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
 from tests.support.waiting import within
 
@@ -27,7 +27,7 @@ NAME = "portal"
 
 
 class Gateway:
-    """A passive gateway's files (``here``), and the active one's (``there``)."""
+    """A passive gateway's puller, with the directories of both gateways."""
 
     def __init__(self, directory: Path) -> None:
         self.passive_root, self.active_root, self.state = (directory / name for name in ("here", "there", "state"))
@@ -35,7 +35,7 @@ class Gateway:
             path.mkdir(parents=True)
         self.tree = Tree(NAME, str(self.passive_root))
         self.state_files = StateFiles(str(self.state))
-        self.state_files.rules(self.tree).write_text(rsync_rules(()))
+        self.state_files.get_pull_rules_path(self.tree).write_text(render_exclude_rules(()))
         self.state_files.exclude_paths(self.tree, ())
         self.source = Source("192.0.2.2", shell=str(self._shell(directory)))
         self._passed = threading.Semaphore(0)
@@ -47,12 +47,13 @@ class Gateway:
         """Return a program that does for rsync what ssh and the forced command do."""
         configuration = directory / "rsyncd.conf"
         shell = directory / "shell"
-        rules = {NAME: str(self.state_files.served(self.tree))}
+        rules = {NAME: str(self.state_files.get_serve_rules_path(self.tree))}
         configuration.write_text(
             serve_text([Tree(NAME, str(self.active_root))], rules, ["192.0.2.1"], str(directory / "lock"))
         )
         shell.write_text(
-            "#!/bin/sh\nSSH_CONNECTION='192.0.2.1 1 192.0.2.2 22' exec " + serve_command(RSYNC, str(configuration))
+            "#!/bin/sh\nSSH_CONNECTION='192.0.2.1 1 192.0.2.2 22' exec "
+            + build_forced_command(RSYNC, str(configuration))
         )
         shell.chmod(0o755)
         return shell
@@ -62,7 +63,7 @@ class Gateway:
         return len(subprocess.run(argv, capture_output=True, check=True).stdout)
 
     def pull(self, *paths: str) -> PullResult:
-        """Do a pass, of the whole unless paths are named, and return how it went."""
+        """Run a pass and return its result. Without paths it is a full pass."""
         self.puller.queue_passes([self.source], {NAME: list(paths) or None})
         assert self._passed.acquire(timeout=30)
         return self.puller.results[NAME]
@@ -74,7 +75,7 @@ class Gateway:
         self.puller.configure([self.tree], passive=True)
 
     def archives(self) -> list[dict[str, str]]:
-        """Return what was kept aside, by name of the file, the oldest first."""
+        """Return the contents of each archive by file name, oldest archive first."""
         base = self.state_files.directory / "aside" / NAME
         return [{entry.name: entry.read_text() for entry in archive.iterdir()} for archive in sorted(base.iterdir())]
 
@@ -117,7 +118,7 @@ def test_staging_directories_of_aborted_passes_are_removed_at_any_depth(gateway:
     try:
         assert not gateway.pull().error
         assert not left.exists()
-    finally:  # before pytest, which cannot
+    finally:  # pytest cannot remove a tree this deep
         subprocess.run(["rm", "-rf", gateway.passive_root / "d"], check=True)
 
 
@@ -170,7 +171,7 @@ def test_each_passive_period_has_its_own_archive_and_the_last_ten_are_kept(gatew
         gateway.pull()
         gateway.become_active()
         gateway.become_passive()
-        gateway.pull()  # nothing differs: nothing is kept, and nothing makes room for it
+        gateway.pull()  # nothing differs, so no archive is created and none is pruned
     assert {entry["own"] for entry in gateway.archives()} == {str(number) for number in range(3, MAX_ARCHIVES + 3)}
 
 
@@ -179,8 +180,8 @@ def test_nothing_is_overwritten_without_space_for_the_archive(
 ) -> None:
     (gateway.passive_root / "changed").write_text("ours")
     (gateway.active_root / "changed").write_text("theirs")
-    monkeypatch.setattr(pullers, "_same_disk", lambda _one, _other: False)
-    monkeypatch.setattr(pullers, "_free_bytes", lambda path: 10**12 if path == str(gateway.passive_root) else 1000)
+    monkeypatch.setattr(pullers, "_is_same_file_system", lambda _one, _other: False)
+    monkeypatch.setattr(pullers, "_get_free_bytes", lambda path: 10**12 if path == str(gateway.passive_root) else 1000)
     result = gateway.pull()
     assert "to archive" in result.error
     assert str(gateway.state_files.directory) in result.remedy
@@ -191,14 +192,14 @@ def test_nothing_is_overwritten_without_space_for_the_archive(
 
 
 @pytest.mark.parametrize("paths", [(), ("big",)], ids=["whole", "single"])
-def test_a_pass_ends_before_the_disk_is_full(
+def test_transfer_stops_before_the_disk_is_full(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch, paths: tuple[str, ...]
 ) -> None:
-    """More may come than was told: the other gateway may be a hostile one, and of single files nothing is told."""
-    gateway.pull()  # the first one is always of the whole
+    """More data may arrive than the dry run announced: the peer may be hostile, and single files have no dry run."""
+    gateway.pull()  # the first pass is always a full pass
     (gateway.active_root / "big").write_bytes(os.urandom(4_000_000))
     free = iter([10**12] if not paths else [])
-    monkeypatch.setattr(pullers, "_free_bytes", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
+    monkeypatch.setattr(pullers, "_get_free_bytes", lambda _path: next(free, dry_run.RESERVED_BYTES - 1))
     result = gateway.pull(*paths)
     assert "disk is nearly full" in result.error
     assert result.remedy
@@ -230,14 +231,14 @@ def test_rsync_environment_variables_are_ignored(gateway: Gateway, monkeypatch: 
     assert (gateway.passive_root / "new").read_text() == "theirs"
 
 
-@pytest.mark.parametrize("told", [True, False], ids=["single", "whole"])
-def test_short_lived_files_of_a_log_rotation_need_no_approval(gateway: Gateway, told: bool) -> None:
+@pytest.mark.parametrize("pulls_single_files", [True, False], ids=["single", "whole"])
+def test_short_lived_files_of_a_log_rotation_need_no_approval(gateway: Gateway, pulls_single_files: bool) -> None:
     (gateway.active_root / "leases").write_text("x")
     gateway.pull()
     passing = ("leases.1", "leases.output", "leases.pid")
     for name in passing:
         (gateway.active_root / name).write_text("x")
-    gateway.pull(*passing if told else ())
+    gateway.pull(*passing if pulls_single_files else ())
     for name in passing:
         (gateway.active_root / name).unlink()
     result = gateway.pull()
@@ -260,12 +261,14 @@ def test_full_pass_drops_no_queued_file_and_delays_no_other_tree(tmp_path: Path)
 
 def test_pass_aborted_by_a_takeover_is_not_an_error(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     (gateway.active_root / "leases").write_text("x")
-    monkeypatch.setattr(gateway.puller, "_prepare", lambda _tree: gateway.puller.stop())
+    monkeypatch.setattr(gateway.puller, "_prepare_tree", lambda _tree: gateway.puller.stop())
     assert not gateway.pull().error
     assert not (gateway.passive_root / "leases").exists()
 
 
-def test_a_write_does_not_wait_while_its_tree_is_compared(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changed_file_is_pulled_while_its_tree_is_being_compared(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     gateway.pull()
     real = gateway.puller._run_rsync
     compared = threading.Event()

@@ -21,7 +21,7 @@ LEASES = {b"leases"}
 
 
 class TrackedTree:
-    """A tree with more files than are polled at once, and a clock of its own."""
+    """A tree with more files than one poll checks, and a simulated clock."""
 
     def __init__(self, directory: Path) -> None:
         self.root = directory / "tree"
@@ -93,7 +93,7 @@ def test_each_write_to_a_memory_mapping_is_reported(tree: TrackedTree, file: int
             assert tree.reported() == []
 
 
-def test_a_mapping_is_followed_after_another_writer_has_closed_the_file(tree: TrackedTree, file: int) -> None:
+def test_memory_mapped_file_is_still_tracked_after_another_writer_closes_it(tree: TrackedTree, file: int) -> None:
     with mmap.mmap(file, 0) as mapped:
         mapped[0] = 0
         (tree.root / "leases").open("ab").close()
@@ -122,7 +122,7 @@ def test_large_file_is_reported_less_often_but_at_once_when_closed(
     assert tree.reported() == [LEASES]
 
 
-def test_a_tree_that_is_written_without_a_pause_is_seldom_repaired() -> None:
+def test_continuously_written_tree_is_pulled_again_only_every_five_minutes() -> None:
     sync_state = SyncState()
     pulled = []
     for now in range(700):
@@ -144,14 +144,14 @@ def test_recreated_directory_is_tracked_at_once(tree: TrackedTree) -> None:
     assert tree.reported() == [LEASES]
 
 
-def test_a_changed_mode_asks_for_a_full_pass(tree: TrackedTree) -> None:
+def test_changed_file_mode_triggers_a_full_pass(tree: TrackedTree) -> None:
     (tree.root / "leases").chmod(0o750)
     assert tree.reported() == [None]
     (tree.root / "leases").chmod(0o770)
     assert tree.reported() == [], "the copy's mode is the same"
 
 
-def test_a_root_that_is_a_link_is_followed_when_it_is_repointed(tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_symlinked_root_is_followed_to_its_new_target(tmp_path_factory: pytest.TempPathFactory) -> None:
     tree = TrackedTree(tmp_path_factory.mktemp("state"))
     disk = tmp_path_factory.mktemp("disk")
     shutil.rmtree(tree.root)
@@ -165,7 +165,7 @@ def test_a_root_that_is_a_link_is_followed_when_it_is_repointed(tmp_path_factory
 
 
 @pytest.mark.parametrize("target", ["files", "/etc"])
-def test_a_link_to_the_state_or_the_system_is_not_followed(tree: TrackedTree, target: str) -> None:
+def test_symlink_to_the_state_directory_or_a_system_directory_is_not_followed(tree: TrackedTree, target: str) -> None:
     shutil.rmtree(tree.root)
     tree.root.symlink_to(target)
     tree.reported()
@@ -180,7 +180,9 @@ def test_a_scan_finds_what_inotify_has_missed(tree: TrackedTree) -> None:
     assert tree.reported(tracker.SCAN_INTERVAL_S) == [None]
 
 
-def test_skipped_paths_that_lead_to_data_are_named(tree: TrackedTree, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_summary_lists_uncopied_symlinks_and_oversized_files_that_hold_data(
+    tree: TrackedTree, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     (tree.root / "uploads").symlink_to(tmp_path_factory.mktemp("disk"))
     (tree.root / "dangling").symlink_to("nothing")
     (tree.root / "system").symlink_to("/usr/share")

@@ -22,7 +22,7 @@ from tests.support.waiting import within
 
 
 class FakeSocket:
-    """Stands for the agent's lines."""
+    """Stands in for the socket to the agent."""
 
     def write(self, _message: Any) -> None:
         pass
@@ -95,7 +95,9 @@ def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
 
 
 @pytest.mark.parametrize(("used_s", "waited_s"), [(0.0, 0.45), (0.5, 0.25), (0.9, 0.0)])
-def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float) -> None:
+def test_file_sync_leaves_time_for_conntrackd_in_a_handover(
+    monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float
+) -> None:
     files = participant.FileSync(Transition(at=100.0))
     limits = list[float]()
     monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
@@ -115,7 +117,7 @@ def test_scan_handles_a_tree_deeper_than_the_recursion_limit(tmp_path: Path) -> 
         manifest.read()
         assert manifest.summary().files == 1
         assert len(manifest.directories) == 1201
-    finally:  # before pytest, which cannot
+    finally:  # pytest cannot remove a tree this deep
         (deepest / "file").unlink()
         while deepest != tmp_path:
             os.rmdir(deepest)

@@ -99,7 +99,7 @@ def test_displayed_settings_contain_no_password() -> None:
     assert any("hotel@provider.example" in text for text in differences.lines(masked).values())
 
 
-def test_an_empty_password_stands_for_the_stored_one() -> None:
+def test_empty_password_keeps_the_stored_password() -> None:
     masked = without_passwords(to_dict(FULL))
     assert from_dict(with_stored_credentials(masked, FULL)) == FULL
     masked["pppoe"][0]["port"] = "sync0"
@@ -127,7 +127,7 @@ def settings_with_connection(world: World, **changes: Any) -> tuple[dict[str, An
     return {**current["settings"], "pppoe": [{**vars(LINE), **changes}]}, current["revision"]
 
 
-def stored(world: World) -> Settings:
+def read_stored_settings(world: World) -> Settings:
     revision_state = world.b.store.revision_state()
     assert revision_state is not None
     return revision_state.applied.settings
@@ -135,7 +135,7 @@ def stored(world: World) -> Settings:
 
 def test_both_gateways_store_the_password_and_never_return_it(world: World) -> None:
     assert world.a.service.propose(*settings_with_connection(world))["delivered"]
-    assert stored(world).pppoe == (LINE,)
+    assert read_stored_settings(world).pppoe == (LINE,)
     replies = [
         world.b.service.settings(),
         world.b.service.status(),
@@ -146,10 +146,10 @@ def test_both_gateways_store_the_password_and_never_return_it(world: World) -> N
     assert "geim" not in json.dumps(replies)
     settings, revision = settings_with_connection(world, password="", mtu=1400)
     assert world.a.service.propose(settings, revision)["delivered"]
-    assert stored(world).pppoe == (replace(LINE, mtu=1400),)
+    assert read_stored_settings(world).pppoe == (replace(LINE, mtu=1400),)
 
 
-def test_a_new_connection_needs_its_password(world: World) -> None:
+def test_new_connection_without_a_password_is_refused(world: World) -> None:
     with pytest.raises(ChecksFailed) as refused:
         world.a.service.propose(*settings_with_connection(world, password=""))
     assert [finding.field for finding in refused.value.findings] == ["pppoe.0.password"]

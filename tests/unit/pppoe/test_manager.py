@@ -55,7 +55,7 @@ class FakeCluster:
         self.events.append((kind, severity, text))
 
     def role(self) -> str:
-        self.role_queries += 1  # the heartbeat loop is woken up for it
+        self.role_queries += 1  # each role query wakes the heartbeat loop
         return "active" if self.active else "passive"
 
     def peer(self) -> object:
@@ -106,7 +106,7 @@ def test_new_sessions_are_sent_to_the_peer_once(pppoe: PPPoEManager, cluster: Fa
     assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})]
 
 
-def test_without_connections_the_heartbeat_is_not_asked(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+def test_poll_does_not_query_the_role_without_sessions(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
     pppoe.poll()
     assert not cluster.role_queries
     cluster.rows = [row("up")]
@@ -195,20 +195,22 @@ def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager,
     assert [(proof.holds, proof.observed_at) for proof in passive.proofs()] == [(True, 100.0)]
 
 
-def test_a_rebooted_peer_does_not_erase_its_old_sessions(passive: PPPoEManager, cluster: FakeCluster) -> None:
+def test_stored_peer_sessions_survive_a_reboot_of_the_peer(passive: PPPoEManager, cluster: FakeCluster) -> None:
     receive(passive, "pppoe_sessions", {"sessions": [SESSION]})
     cluster.reply = {"active": False, "sessions": []}
     passive.poll()
     assert cluster.workers_sessions == [SESSION]
 
 
-def test_an_older_peer_leaves_the_gateway_ready(passive: PPPoEManager, cluster: FakeCluster) -> None:
+def test_passive_gateway_stays_ready_with_a_peer_of_an_older_version(
+    passive: PPPoEManager, cluster: FakeCluster
+) -> None:
     cluster.reply = UnknownRequest(NOT_UNDERSTOOD)
     passive.poll()
     assert [proof.holds for proof in passive.proofs()] == [True]
 
 
-def test_unanswered_requests_age_the_proof_and_raise_an_alarm(
+def test_unanswered_session_requests_make_the_proof_stale_and_raise_an_alarm(
     passive: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
     passive.poll()
@@ -224,7 +226,7 @@ def test_unanswered_requests_age_the_proof_and_raise_an_alarm(
 
 
 @pytest.mark.parametrize(("program", "port", "cause"), [("/no/pppd", "lo", "/no/pppd"), ("sh", "absent0", "absent0")])
-def test_a_gateway_that_could_not_dial_fails_its_proof(
+def test_readiness_proof_fails_if_the_gateway_could_not_dial(
     passive: PPPoEManager, cluster: FakeCluster, program: str, port: str, cause: str
 ) -> None:
     cluster.config.pppd = program
@@ -234,7 +236,7 @@ def test_a_gateway_that_could_not_dial_fails_its_proof(
     assert [cause in alarm.text for alarm in passive.alarms()] == [True]
 
 
-def test_the_report_is_repeated_for_an_older_peer(
+def test_sessions_are_resent_periodically_for_an_older_peer(
     pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
     cluster.rows = [row("up")]

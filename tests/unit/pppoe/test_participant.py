@@ -28,7 +28,7 @@ Make = Callable[..., PPPoE]
 
 @pytest.fixture
 def padts(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
-    """What was told to access concentrators without pppd."""
+    """Record the PADT packets that the participant sends itself, without pppd."""
     sent: list[tuple[Any, ...]] = []
     for module in (pppd, participant):
         monkeypatch.setattr(module, "send_padt", lambda *arguments: sent.append(arguments))
@@ -77,7 +77,7 @@ def count_dials(path: Path) -> int:
 
 
 def become_active(pppoe: PPPoE) -> None:
-    """... after the other gateway has passed the role on."""
+    """Make the participant active, as after a handover from the peer."""
     pppoe._transition.released = True
     pppoe.after_active()
 
@@ -123,7 +123,7 @@ def test_the_other_gateway_is_given_time_to_end_its_session(make: Make, tmp_path
     pppoe.after_active()
     assert connection_status(pppoe)["state"] == "waiting"
     assert "Waiting" in connection_status(pppoe)["text"]
-    with pytest.raises(RequestRefused):  # an operator has patience, too
+    with pytest.raises(RequestRefused):  # the connection does not exist
         set_connection(pppoe, "nobody", connect=True)
     set_connection(pppoe, "fibre", connect=True)
     assert connection_status(pppoe)["state"] == "waiting"
@@ -150,7 +150,7 @@ def test_emergency_stop_from_any_thread_ends_the_session(make: Make, padts: list
     thread.join()
     assert padts, "it was told before stop_now came back"
     wait_until(lambda: connection_status(pppoe)["state"] == "down")
-    for step in (pppoe.after_active, lambda: pppoe.tick(0.0)):  # a step that was under way begins nothing
+    for step in (pppoe.after_active, lambda: pppoe.tick(0.0)):  # a step that was already running does not dial
         step()
         assert connection_status(pppoe)["state"] == "down"
     pppoe.before_active()
@@ -193,7 +193,7 @@ def test_manual_disconnect_lasts_until_the_next_failover(make: Make) -> None:
     wait_until(lambda: is_up(pppoe))
 
 
-def test_a_change_touches_only_the_connection_that_changed(make: Make, tmp_path: Path) -> None:
+def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_path: Path) -> None:
     spare = {**ROW, "name": "spare", "enabled": False}
     pppoe = make(UP + STAYS, ROW, spare)
     become_active(pppoe)
@@ -216,11 +216,11 @@ def test_a_connection_that_was_renamed_ends_before_it_is_dialled_again(make: Mak
     setup = {"program": str(tmp_path / "fake-pppd"), "directory": str(tmp_path / "pppoe"), "bound_s": 0.0}
     pppoe.configure({"connections": [{**ROW, "name": "glass"}], **setup})
     wait_until(lambda: count_dials(tmp_path) == 2)
-    assert len(pppoe._all_diallers()) == 1
+    assert len(pppoe._list_diallers()) == 1
     wait_until(lambda: connection_status(pppoe, "glass")["state"] == "up")
 
 
-def test_the_session_that_a_dead_gateway_left_is_ended_first(make: Make, padts: list[Any]) -> None:
+def test_dead_peers_session_is_terminated_before_dialling(make: Make, padts: list[Any]) -> None:
     leftovers = {"name": "fibre", "session": 9, "concentrator_mac": "02:aa:bb:cc:dd:ee", "mac": "02:00:00:00:00:0b"}
     pppoe = make(UP + STAYS, others=[leftovers, {**leftovers, "name": "else"}])
     pppoe.after_active()

@@ -23,7 +23,7 @@ from sample_app.lab import pppd_stand_in
 
 PPPD = shutil.which("pppd", path="/usr/sbin:/sbin")
 GOOD = Connection("fibre", "wan0", "hotel", "geheim")
-#: ... on a port that each machine has.
+#: A connection on a port that every machine has.
 ON_LO = Connection("fibre", "lo", "hotel", "geheim")
 HOSTILE = (
     'x"',
@@ -72,9 +72,9 @@ def test_option_value_is_quoted_as_one_word_or_refused(texts: dict[str, str]) ->
 @settings(max_examples=60, deadline=None)
 @given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= MAX_TEXT_LENGTH))
 def test_real_pppd_parses_quoted_values_unchanged(text: str) -> None:
-    """It names the option that it does not know; options are read before it looks for the kernel's PPP.
+    """pppd quotes an unknown option in its error, before it needs the kernel's PPP support.
 
-    (A colon would make two addresses of the word.)
+    The values have no colon, because pppd would read such a word as two addresses.
     """
     assert PPPD
     reading = subprocess.run(
@@ -107,7 +107,7 @@ def test_unprivileged_options_file_has_no_privileged_option() -> None:
     assert "unrecognized option 'zzend'" in reading.stdout + reading.stderr
 
 
-def test_options_of_the_discovery_stand_before_the_port_or_pppd_ignores_them() -> None:
+def test_discovery_options_precede_the_port_in_the_options_file() -> None:
     chosen = pppd_stand_in.options(list(pppd_stand_in.words(pppd.options(GOOD, privileged=True))))
     assert (chosen["pppoe-padi-timeout"], chosen["pppoe-padi-attempts"]) == ("1", "3")
 
@@ -124,7 +124,7 @@ def test_port_name_cannot_inject_an_option(port: str) -> None:
         Connection.read(row(port=port))
 
 
-def test_a_text_with_a_line_end_is_never_quoted() -> None:
+def test_option_value_with_a_line_break_is_refused() -> None:
     with pytest.raises(ConfigError):
         pppd.quoted("a\nb")
 
@@ -156,7 +156,7 @@ LOG = {
 }
 
 
-def output(name: str) -> PppdLog:
+def parse_recorded_log(name: str) -> PppdLog:
     parsed = PppdLog()
     for line in LOG[name]:
         parsed.parse_line(line, "wan0")
@@ -164,27 +164,27 @@ def output(name: str) -> PppdLog:
 
 
 def test_pppd_log_is_parsed() -> None:
-    up = output("up")
+    up = parse_recorded_log("up")
     assert (up.stage, up.session, up.concentrator_mac) == ("up", 17, "02:aa:bb:cc:dd:ee")
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
-    assert output("refused").wrong_password
-    assert "refused" in output("refused").fault
-    assert output("silent").fault == "No access concentrator answers on wan0."
-    assert output("dead").fault == "The provider has stopped answering."
-    assert output("no_kernel").fault == "This gateway's kernel has no PPP support."
+    assert parse_recorded_log("refused").wrong_password
+    assert "refused" in parse_recorded_log("refused").fault
+    assert parse_recorded_log("silent").fault == "No access concentrator answers on wan0."
+    assert parse_recorded_log("dead").fault == "The provider has stopped answering."
+    assert parse_recorded_log("no_kernel").fault == "This gateway's kernel has no PPP support."
 
 
 def test_provider_message_is_shown_without_control_characters() -> None:
-    hostile = output("hostile")
+    hostile = parse_recorded_log("hostile")
     assert hostile.fault.isprintable()
     assert (hostile.address, hostile.interface) == ("", "")
 
 
-#: Shell that finds the options file among pppd's arguments. Their order depends on the user.
+#: Shell code that finds the options file among pppd's arguments, whose order depends on the user.
 FIND_OPTIONS = "for word; do case $word in *.options) options=$word ;; esac; done"
 
 
-def fake(directory: Path, script: str) -> str:
+def create_fake_pppd(directory: Path, script: str) -> str:
     path = directory / "fake-pppd"
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
@@ -193,13 +193,16 @@ def fake(directory: Path, script: str) -> str:
 
 @pytest.mark.parametrize("default_route", [True, False])
 @pytest.mark.parametrize("installed", [pppd.PRIVILEGED, pppd.PRIVILEGED[:3]], ids=["current", "of 0.2.0"])
-def test_the_default_route_comes_from_roots_file_if_that_has_it(
+def test_defaultroute_option_is_omitted_if_the_peer_file_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed: tuple[str, ...], default_route: bool
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     pppd.PEER_PATH.write_text("\n".join(installed))
     connection = Connection.read(row(default_route=default_route))
-    unprivileged = [*pppd.options(connection, False).split(), *pppd.arguments(connection, False, tmp_path / "own")]
+    unprivileged = [
+        *pppd.options(connection, False).split(),
+        *pppd.build_arguments(connection, False, tmp_path / "own"),
+    ]
     assert ("defaultroute" in unprivileged) is (default_route and "defaultroute" not in installed)
     assert ("nodefaultroute" in unprivileged) is not default_route
     assert ("defaultroute" in pppd.options(connection, True).split()) is default_route
@@ -209,34 +212,34 @@ def test_the_default_route_comes_from_roots_file_if_that_has_it(
     ("version", "installed", "refuses"),
     [("2.5.3", "noauth", True), ("2.5.2", "noauth", False), ("2.6.0", "defaultroute", False)],
 )
-def test_an_outdated_peer_file_matters_from_pppd_2_5_3_on(
+def test_pppd_2_5_3_or_later_refuses_the_default_route_with_an_outdated_peer_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, installed: str, refuses: bool
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     monkeypatch.setattr(pppd, "_VERSION_TIMEOUT_S", 60.0)
     pppd.PEER_PATH.write_text(installed)
-    assert pppd.refuses_default_route(fake(tmp_path, f"echo pppd version {version} >&2")) is refuses
+    assert pppd.refuses_default_route(create_fake_pppd(tmp_path, f"echo pppd version {version} >&2")) is refuses
 
 
-def test_a_program_that_others_can_write_is_not_asked_for_its_version(
+def test_pppd_writable_by_other_users_is_not_run_to_get_its_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     pppd.PEER_PATH.write_text("noauth")
-    program = fake(tmp_path, f"touch {tmp_path}/ran")
+    program = create_fake_pppd(tmp_path, f"touch {tmp_path}/ran")
     Path(program).chmod(0o777)
     assert not pppd.refuses_default_route(program)
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_privileged_option_is_named_with_its_remedy() -> None:
+def test_privileged_option_error_names_the_option_and_a_remedy() -> None:
     log = PppdLog()
     log.parse_line("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
     assert "defaultroute" in log.fault
     assert "agent install --pppoe" in log.fault
 
 
-def finish(run: pppd.Pppd) -> None:
+def read_until_exit(run: pppd.Pppd) -> None:
     while run.read():
         select.select([run], [], [], 5)
 
@@ -247,9 +250,9 @@ def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Pat
     stat -c %a "$options" >{tmp_path}/mode; cp "$options" {tmp_path}/seen
     echo "$@" >{tmp_path}/told; env >>{tmp_path}/told
     echo; exit 19"""
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
-    finish(run)
+    read_until_exit(run)
     assert (tmp_path / "mode").read_text() == "600\n"
     assert 'password "geheim"' in (tmp_path / "seen").read_text()
     assert GOOD.password not in (tmp_path / "told").read_text()
@@ -258,23 +261,23 @@ def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Pat
     assert run.code == 19
 
 
-def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_path: Path) -> None:
+def test_options_file_is_not_removed_when_pppd_only_logs_loading_its_plugin(tmp_path: Path) -> None:
     script = f"""
     {FIND_OPTIONS}
     echo Plugin pppoe.so loaded.; while [ ! -e {tmp_path}/go ]; do sleep 0.02; done
     cp "$options" {tmp_path}/seen; echo PPP session is 1; exit 16"""
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
     select.select([run], [], [], 5)
     assert run.read()
     (tmp_path / "go").touch()
-    finish(run)
+    read_until_exit(run)
     assert "geheim" in (tmp_path / "seen").read_text()
     assert not list(tmp_path.glob("*.options"))
 
 
-def test_many_short_log_writes_are_not_a_flood(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    run = pppd.Pppd(ON_LO, fake(tmp_path, "exec sleep 60"), tmp_path)
+def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, "exec sleep 60"), tmp_path)
     run.start()
     pieces = [f"PPP session is {number}\n".encode() for number in range(1, 30)]
 
@@ -292,11 +295,11 @@ def test_many_short_log_writes_are_not_a_flood(tmp_path: Path, monkeypatch: pyte
         monkeypatch.undo()
         run.log.session = 0
         run.kill()
-        finish(run)
+        read_until_exit(run)
 
 
 def test_missing_port_is_reported(tmp_path: Path) -> None:
-    run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), fake(tmp_path, "exit 2"), tmp_path)
+    run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)
     with pytest.raises(ConfigError, match="no interface gone0"):
         run.start()
     assert not list(tmp_path.glob("*.options"))
@@ -307,28 +310,28 @@ def test_padt_is_sent_if_pppd_exits_without_one(tmp_path: Path, monkeypatch: pyt
     sent: list[tuple[object, ...]] = []
     monkeypatch.setattr(pppd, "send_padt", lambda *arguments: sent.append(arguments))
     script = f"echo PPP session is 7; echo Connected to 02:AA:BB:CC:DD:EE via interface lo; {how}"
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
-    finish(run)
+    read_until_exit(run)
     run.kill()
     assert sent == [("lo", run.log.own_mac, "02:aa:bb:cc:dd:ee", 7)]
 
 
 def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
     run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
-    run.start()  # setpriv is there, and says that pppd is not
-    finish(run)
+    run.start()  # setpriv starts, and reports that pppd is missing
+    read_until_exit(run)
     assert run.log.fault
     assert not list(tmp_path.glob("*.options"))
 
 
 def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
     while not run.log.session:
         assert run.read()
         select.select([run], [], [], 5)
-    pppd.end_orphans(tmp_path)
-    finish(run)
+    pppd.terminate_orphans(tmp_path)
+    read_until_exit(run)
     assert run.code == 5

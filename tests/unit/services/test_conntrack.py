@@ -17,11 +17,11 @@ from flask_hsmx_cluster.services import conntrack
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
     ConntrackConfig,
-    hold_commands,
+    build_hold_commands,
     parse_entry_counts,
     render_configuration,
 )
-from flask_hsmx_cluster.services.conntrackd_config import packet_rules as rules
+from flask_hsmx_cluster.services.conntrackd_config import render_packet_rules as rules
 from tests.support.waiting import STARVED, within
 
 LINKS = [
@@ -58,7 +58,7 @@ def setup(where: Path, **changes: Any) -> dict[str, Any]:
 # -- text ---------------------------------------------------------------------------------------------------------
 
 
-def test_the_sync_link_goes_first_and_the_backup_link_is_the_second_channel() -> None:
+def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
     text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144)
     channels = re.findall(r"UDP( Default)? \{\n(.*?)\n\t\}", text, re.DOTALL)
     assert [default for default, _ in channels] == [" Default", ""]
@@ -122,7 +122,7 @@ def test_conntrackd_configuration_rejects_unsafe_values(changes: dict[str, Any])
         ConntrackConfig.parse(setup(Path("/state/c"), **changes))
 
 
-def test_conntrackds_port_is_open_to_the_other_gateway_on_its_cable_only() -> None:
+def test_conntrackd_port_accepts_only_the_peer_on_the_direct_links() -> None:
     lines = [line.strip() for line in rules(ConntrackConfig.parse(setup(Path("/state/c"))), OWN).splitlines()]
     at = lines.index("udp dport 3780 fib daddr type local drop")
     assert lines[at - 2 : at] == [
@@ -132,11 +132,11 @@ def test_conntrackds_port_is_open_to_the_other_gateway_on_its_cable_only() -> No
 
 
 def test_packet_hold_has_a_timeout() -> None:
-    assert "timeout 15s" in hold_commands(True)
-    assert hold_commands(False) == "flush set inet hsmx_conntrack held\n"
+    assert "timeout 15s" in build_hold_commands(True)
+    assert build_hold_commands(False) == "flush set inet hsmx_conntrack held\n"
 
 
-def test_the_connections_are_counted() -> None:
+def test_connection_counts_are_parsed_from_conntrackd_statistics() -> None:
     assert parse_entry_counts(STATISTICS) == {"own": 17, "peer": 4}
     assert parse_entry_counts("") == {}
 
@@ -145,12 +145,12 @@ def test_the_connections_are_counted() -> None:
 
 
 @pytest.fixture
-def generated(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """What nft is told; nothing of this machine is touched."""
+def nft_commands(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Record the commands for nft instead of running them."""
     lines: list[str] = []
     run = nftables.run
 
-    def recorded(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+    def record_command(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
         if argv[0] == "ip":
             return "[]"
         if argv[0] == "nft":
@@ -158,14 +158,14 @@ def generated(monkeypatch: pytest.MonkeyPatch) -> list[str]:
             return ""
         return run(*argv, stdin=stdin, timeout_s=STARVED * timeout_s)
 
-    monkeypatch.setattr(nftables, "run", recorded)
+    monkeypatch.setattr(nftables, "run", record_command)
     monkeypatch.setattr(conntrack, "send_probes", lambda _links: None)
     return lines
 
 
 @pytest.fixture
-def tracking(generated: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
-    """A participant whose time limits do not run out on a starved machine."""
+def tracking(nft_commands: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
+    """Return a participant with timeouts long enough for an overloaded machine."""
     for limit in ("_START_TIMEOUT_S", "_MAX_HOLD_S", "_COMMIT_WAIT_TIMEOUT_S"):
         monkeypatch.setattr(conntrack, limit, 600.0)
     participant = ConnectionTracking()
@@ -173,8 +173,8 @@ def tracking(generated: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[
     participant.configure({})
 
 
-def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 60') -> str:
-    """Make a program that is called as conntrackd is, and writes down its commands.
+def create_fake_conntrackd(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 60') -> str:
+    """Create a fake conntrackd that logs its commands.
 
     A commit lasts while there is a file ``slow``. A command fails while there is a file such as ``fails-c``.
     """
@@ -192,8 +192,8 @@ def stand_in(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; ex
     return str(program)
 
 
-def commands_received(directory: Path) -> list[str]:
-    """Return the commands since the last call. Their file is only read: a command may be adding to it."""
+def take_new_commands(directory: Path) -> list[str]:
+    """Return the fake conntrackd's commands since the last call. The log is not truncated: a command may be writing."""
     path = directory / "asked"
     mark = directory / "asked before"
     lines = path.read_text().split("\n")[:-1] if path.exists() else []
@@ -203,7 +203,7 @@ def commands_received(directory: Path) -> list[str]:
 
 
 def tick_until(tracking: ConnectionTracking, done: Callable[[], bool], from_s: float = 0.0) -> float:
-    """Tick at a pace of half a second by the participant's clock until something is so; return the time there."""
+    """Tick in simulated half-second steps until a condition holds, and return the simulated time."""
     now_s = count(from_s, 0.5)
 
     def tick_until_done() -> bool:
@@ -214,165 +214,165 @@ def tick_until(tracking: ConnectionTracking, done: Callable[[], bool], from_s: f
     return next(now_s)
 
 
-def running(tracking: ConnectionTracking) -> bool:
+def is_running(tracking: ConnectionTracking) -> bool:
     return tracking.status()["state"] == "running"
 
 
 def test_conntrackd_gets_the_commands_of_each_role_change(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
     tracking.after_passive()
-    tick_until(tracking, lambda: running(tracking))
-    assert commands_received(tmp_path)[:2] == ["-t", "-n"]
-    assert generated[-1] == hold_commands(True)
+    tick_until(tracking, lambda: is_running(tracking))
+    assert take_new_commands(tmp_path)[:2] == ["-t", "-n"]
+    assert nft_commands[-1] == build_hold_commands(True)
     assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
     tracking.tick(1000)
     assert tracking.status()["entries"] == {"own": 17, "peer": 4}
     assert not tracking.status()["active"]
-    commands_received(tmp_path)
+    take_new_commands(tmp_path)
 
     tracking.before_active()
     tracking.after_active()
-    assert commands_received(tmp_path) == ["-c", "-f", "-R", "-B"]
-    assert generated[-1] == hold_commands(False)
+    assert take_new_commands(tmp_path) == ["-c", "-f", "-R", "-B"]
+    assert nft_commands[-1] == build_hold_commands(False)
     status = tracking.status()
     assert status["last_commit"]["took_ms"] > 0
     assert status["last_commit"]["entries"] == 4
     assert status["active"]
 
     tracking.before_passive()
-    assert commands_received(tmp_path) == ["-f internal"]
+    assert take_new_commands(tmp_path) == ["-f internal"]
     tracking.after_passive()
-    assert commands_received(tmp_path) == ["-t", "-n"]
-    assert generated[-1] == hold_commands(True)
+    assert take_new_commands(tmp_path) == ["-t", "-n"]
+    assert nft_commands[-1] == build_hold_commands(True)
 
 
-def test_poll_during_a_commit_releases_no_packets(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+def test_poll_during_a_conntrack_commit_keeps_packets_held_back(
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    tick_until(tracking, lambda: running(tracking))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    tick_until(tracking, lambda: is_running(tracking))
     (tmp_path / "slow").touch()
-    generated.clear()
+    nft_commands.clear()
     tracking.before_active()
     tracking.tick(1000)
-    assert generated == []
+    assert nft_commands == []
     (tmp_path / "slow").unlink()
     tracking.after_active()
-    assert generated == [hold_commands(False)]
+    assert nft_commands == [build_hold_commands(False)]
 
 
 def test_later_participants_do_not_wait_for_a_long_commit(
     tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Services do; the other gateway is told of all once everything is committed."""
+    """Services wait only briefly. The peer gets all connections once the commit has finished."""
     monkeypatch.setattr(conntrack, "_COMMIT_WAIT_TIMEOUT_S", 0.01)
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = tick_until(tracking, lambda: running(tracking))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    now_s = tick_until(tracking, lambda: is_running(tracking))
     (tmp_path / "slow").touch()
-    commands_received(tmp_path)
+    take_new_commands(tmp_path)
     tracking.before_active()
     tracking.after_active()
     tracking.tick(now_s)
-    assert commands_received(tmp_path) == []
+    assert take_new_commands(tmp_path) == []
     (tmp_path / "slow").unlink()
     recorded_calls: list[str] = []
     tick_until(
-        tracking, lambda: bool(recorded_calls.extend(commands_received(tmp_path)) or "-B" in recorded_calls), now_s
+        tracking, lambda: bool(recorded_calls.extend(take_new_commands(tmp_path)) or "-B" in recorded_calls), now_s
     )
     assert recorded_calls[:4] == ["-c", "-f", "-R", "-B"]
 
 
 def test_packets_to_a_new_own_address_are_not_held_back(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
     tracking.after_passive()
-    tick_until(tracking, lambda: running(tracking))
+    tick_until(tracking, lambda: is_running(tracking))
     monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
     tracking.tick(1000)
-    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in generated)
-    assert generated[-1] == hold_commands(True)
-    generated.clear()
+    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in nft_commands)
+    assert nft_commands[-1] == build_hold_commands(True)
+    nft_commands.clear()
     tracking.tick(2000)
-    assert generated == [hold_commands(True)]
+    assert nft_commands == [build_hold_commands(True)]
 
 
-def test_after_a_failed_hand_over_nothing_is_committed(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+def test_conntrack_commit_is_skipped_after_a_failed_handover(
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    tick_until(tracking, lambda: running(tracking))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    tick_until(tracking, lambda: is_running(tracking))
     tracking.before_active()
     tracking.after_active()
     tracking.before_passive()
-    commands_received(tmp_path)
+    take_new_commands(tmp_path)
     tracking.before_active()
     tracking.after_active()
-    assert commands_received(tmp_path) == ["-f", "-R", "-B"]
+    assert take_new_commands(tmp_path) == ["-f", "-R", "-B"]
 
 
-def test_flushed_packet_rules_come_back(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
+def test_flushed_packet_rules_are_restored(
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    tick_until(tracking, lambda: running(tracking))
-    recorded = nftables.run
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    tick_until(tracking, lambda: is_running(tracking))
+    record_command = nftables.run
     lost = [True]
 
-    def flushed(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
-        if argv[0] == "nft" and stdin == hold_commands(True) and lost:
+    def run_with_flushed_rules(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+        if argv[0] == "nft" and stdin == build_hold_commands(True) and lost:
             raise ClusterError("no such table")
         if "chain unknown_connections" in stdin:
             lost.clear()
-        return recorded(*argv, stdin=stdin, timeout_s=timeout_s)
+        return record_command(*argv, stdin=stdin, timeout_s=timeout_s)
 
-    monkeypatch.setattr(nftables, "run", flushed)
+    monkeypatch.setattr(nftables, "run", run_with_flushed_rules)
     tracking.tick(2000)
     assert not lost
-    assert generated[-1] == hold_commands(True)
-    assert running(tracking)
+    assert nft_commands[-1] == build_hold_commands(True)
+    assert is_running(tracking)
     assert not tracking.status()["problem"]
 
 
-def test_the_kernel_has_its_module_loaded_before_conntrackd_starts(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str], monkeypatch: pytest.MonkeyPatch
+def test_conntrack_kernel_module_is_loaded_before_conntrackd_starts(
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The kernel does that for packet rules, without any right of the agent's to load modules."""
+    """Loading the packet rules makes the kernel load the module, so the agent needs no right to load modules."""
     maximum = tmp_path / "nf_conntrack_max"
     monkeypatch.setattr(conntrack, "_CONNTRACK_MAX", maximum)
-    recorded = nftables.run
+    record_command = nftables.run
 
-    def loading(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
+    def run_and_load_module(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
         if "ct state" in stdin:
             maximum.write_text("65536\n")
-        return recorded(*argv, stdin=stdin, timeout_s=timeout_s)
+        return record_command(*argv, stdin=stdin, timeout_s=timeout_s)
 
-    monkeypatch.setattr(nftables, "run", loading)
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    tick_until(tracking, lambda: running(tracking))
+    monkeypatch.setattr(nftables, "run", run_and_load_module)
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    tick_until(tracking, lambda: is_running(tracking))
     assert "HashLimit 131072" in (tmp_path / "c" / "conntrackd.conf").read_text()
 
 
 def test_kernel_without_connection_tracking_is_reported_once_with_a_remedy(
     tmp_path: Path,
     tracking: ConnectionTracking,
-    generated: list[str],
+    nft_commands: list[str],
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level("INFO")
     monkeypatch.setattr(conntrack, "_CONNTRACK_MAX", tmp_path / "nf_conntrack_max")
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
     for now_s in range(0, 1000, 10):
         tracking.tick(now_s)
     tracking.configure({})
-    assert generated[-1] == "table inet hsmx_conntrack { }\ndelete table inet hsmx_conntrack\n", (
+    assert nft_commands[-1] == "table inet hsmx_conntrack { }\ndelete table inet hsmx_conntrack\n", (
         "nothing is left behind"
     )
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
     for now_s in range(1000, 2000, 10):
         tracking.tick(now_s)
     (alarm,) = tracking.status()["alarms"]
@@ -382,16 +382,16 @@ def test_kernel_without_connection_tracking_is_reported_once_with_a_remedy(
 
 
 def test_crashing_conntrackd_restarts_with_back_off_and_raises_an_alarm(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
     line = "[Thu Dec 24 19:21:07 2026] (pid=$$) [ERROR] no such kernel"
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path, f'echo "{line}"; exit 1')))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path, f'echo "{line}"; exit 1')))
     began = []
     for now_s in range(25):
         tracking.tick(now_s)
         if tracking._process is not None:
             began.append(now_s)
-            tracking._process.wait(10 * STARVED)  # the next tick notices it
+            tracking._process.wait(10 * STARVED)  # the next tick notices that conntrackd has exited
     assert [later - earlier - 1 for earlier, later in pairwise(began)] == [1, 2, 4, 8]
     status = tracking.status()
     assert status["state"] == "down"
@@ -400,10 +400,10 @@ def test_crashing_conntrackd_restarts_with_back_off_and_raises_an_alarm(
 
 
 def test_emergency_stop_kills_conntrackd_and_it_restarts_later(
-    tmp_path: Path, tracking: ConnectionTracking, generated: list[str]
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = tick_until(tracking, lambda: running(tracking))
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    now_s = tick_until(tracking, lambda: is_running(tracking))
     tracking.before_active()
     tracking.after_active()
     tracking.stop_now()
@@ -413,18 +413,20 @@ def test_emergency_stop_kills_conntrackd_and_it_restarts_later(
     for later_s in (0.5, 1.0, 2.4):
         tracking.tick(now_s + later_s)
         assert tracking._process is None, "with its address the kernel ends connections: nobody must hear of that"
-    tick_until(tracking, lambda: running(tracking), now_s + 2.5)
+    tick_until(tracking, lambda: is_running(tracking), now_s + 2.5)
     assert not tracking.status()["alarms"]
 
 
-def test_a_failed_commit_lets_packets_pass(tmp_path: Path, tracking: ConnectionTracking, generated: list[str]) -> None:
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    tick_until(tracking, lambda: running(tracking))
+def test_failed_conntrack_commit_stops_holding_packets_back(
+    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
+) -> None:
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    tick_until(tracking, lambda: is_running(tracking))
     (tmp_path / "fails-c").touch()
-    generated.clear()
+    nft_commands.clear()
     tracking.before_active()
     tracking.after_active()
-    assert generated == [hold_commands(False)]
+    assert nft_commands == [build_hold_commands(False)]
     assert tracking.status()["last_commit"] is None
 
 
@@ -438,14 +440,14 @@ UDP traffic device={} status=RUNNING role={}:
                    0 Error send                    0 Error recv
 
 """
-Look = Callable[[int, int], tuple[bool, list[str]]]
+Poll = Callable[[int, int], tuple[bool, list[str]]]
 
 
 @pytest.fixture
-def poll(tmp_path: Path, tracking: ConnectionTracking) -> Look:
-    """Lets it look after so many messages on the sync link and probes on the backup link, counted from the start."""
-    tracking.configure(setup(tmp_path / "c", program=stand_in(tmp_path)))
-    now_s = count(tick_until(tracking, lambda: running(tracking)), 5)
+def poll(tmp_path: Path, tracking: ConnectionTracking) -> Poll:
+    """Poll with these total counts of messages on the sync link and of probes on the backup link."""
+    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
+    now_s = count(tick_until(tracking, lambda: is_running(tracking)), 5)
 
     def after(messages: int, probes: int) -> tuple[bool, list[str]]:
         text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)
@@ -456,41 +458,41 @@ def poll(tmp_path: Path, tracking: ConnectionTracking) -> Look:
     return after
 
 
-def test_link_counts_as_silent_after_a_missing_probe_but_not_a_late_one(poll: Look) -> None:
+def test_link_counts_as_silent_after_a_missing_probe_but_not_a_late_one(poll: Poll) -> None:
     assert poll(5, 1) == poll(10, 1) == poll(15, 3) == poll(20, 3) == (True, [])
     assert poll(25, 3) == (True, ["backup0.7"])
 
 
 def test_silent_link_keeps_known_connections_and_resyncs_afterwards(
-    tmp_path: Path, tracking: ConnectionTracking, poll: Look
+    tmp_path: Path, tracking: ConnectionTracking, poll: Poll
 ) -> None:
     process = tracking._process
-    for probes in (1, 2, 2):  # the other gateway went just after a probe
+    for probes in (1, 2, 2):  # the peer stopped just after sending a probe
         poll(5, probes)
     assert poll(5, 2) == (False, ["sync0", "backup0.7"])
     assert tracking._process is process
-    commands_received(tmp_path)
+    take_new_commands(tmp_path)
     assert poll(6, 3) == (True, [])
-    assert "-n" in commands_received(tmp_path)
+    assert "-n" in take_new_commands(tmp_path)
 
 
-def test_conntrackd_switches_to_the_link_on_which_probes_arrive(tmp_path: Path, poll: Look) -> None:
+def test_conntrackd_switches_to_the_link_on_which_probes_arrive(tmp_path: Path, poll: Poll) -> None:
     for probes in (1, 2, 3):
         poll(5, probes)
     assert "UDP Default {\n\t\tIPv6_address fd00:98::1" in (tmp_path / "c" / "conntrackd.conf").read_text()
 
 
-def test_unresponsive_conntrackd_is_restarted(tmp_path: Path, tracking: ConnectionTracking, poll: Look) -> None:
+def test_unresponsive_conntrackd_is_restarted(tmp_path: Path, tracking: ConnectionTracking, poll: Poll) -> None:
     process = tracking._process
     (tmp_path / "fails-s").touch()
     with pytest.raises(ClusterError, match="conntrackd does not answer"):
         poll(5, 1)
     (tmp_path / "fails-s").unlink()
-    tick_until(tracking, lambda: tracking._process is not process and running(tracking), 5000)
+    tick_until(tracking, lambda: tracking._process is not process and is_running(tracking), 5000)
 
 
-def test_a_kernel_that_reports_no_connections_is_an_alarm(
-    tmp_path: Path, tracking: ConnectionTracking, poll: Look, monkeypatch: pytest.MonkeyPatch
+def test_kernel_that_reports_no_connections_raises_an_alarm(
+    tmp_path: Path, tracking: ConnectionTracking, poll: Poll, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(conntrack, "_EVENTS", tmp_path / "events")
     for value, keys in (("0\n", ["conntrack_events"]), ("2\n", [])):

@@ -16,7 +16,7 @@ DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
 
 
 class Pair:
-    """Gateways a and b, with a clock of their own."""
+    """The monitors of gateways a and b, with a simulated clock."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -40,8 +40,8 @@ class Pair:
         rpc: Any = SimpleNamespace(send=send)
         return conntrack_monitor.ConntrackMonitor(cluster, config, store, heartbeat, rpc, lambda: self.statuses[name])
 
-    def after(self, seconds: int) -> list[str]:
-        """Let time pass; return the alarms of both."""
+    def advance_and_get_alarms(self, seconds: int) -> list[str]:
+        """Advance the clock, and return the alarms of both gateways."""
         for _ in range(seconds // 5):
             self.now += 5
             for monitor in self.monitors.values():
@@ -57,7 +57,7 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
 
 
 def test_peer_is_not_asked_while_conntrackd_is_healthy(pair: Pair) -> None:
-    assert not pair.after(600)
+    assert not pair.advance_and_get_alarms(600)
     assert not pair.requests
 
 
@@ -68,8 +68,8 @@ def test_both_gateways_name_the_blocked_direction_in_one_alarm(
     pair: Pair, fault: dict[str, Any], expected: str
 ) -> None:
     pair.statuses["b"] |= fault
-    assert not pair.after(15)
-    alarm_of_a, alarm_of_b = pair.after(600)
+    assert not pair.advance_and_get_alarms(15)
+    alarm_of_a, alarm_of_b = pair.advance_and_get_alarms(600)
     assert alarm_of_a == alarm_of_b
     assert expected in alarm_of_a
     assert len(pair.events) == 2
@@ -77,38 +77,40 @@ def test_both_gateways_name_the_blocked_direction_in_one_alarm(
     assert (row.kind, row.text) == ("warn", alarm_of_a)
     assert "3780/udp" in remedy
     pair.statuses["b"] |= {"hears": True, "silent": []}
-    assert not pair.after(5)
+    assert not pair.advance_and_get_alarms(5)
 
 
 def test_stopped_conntrackd_is_not_reported_as_a_firewall_fault(pair: Pair) -> None:
     pair.statuses = {"a": pair.statuses["a"] | DEAF, "b": {}}
-    (alarm,) = pair.after(30)
+    (alarm,) = pair.advance_and_get_alarms(30)
     assert "is not running on b" in alarm
 
 
-def test_a_dead_link_or_gateway_is_left_to_the_heartbeats_alarm(pair: Pair) -> None:
+def test_dead_link_or_peer_raises_no_conntrack_alarm(pair: Pair) -> None:
     pair.paths[1]["state"] = "down"
     pair.statuses["a"]["silent"] = ["backup0"]
-    pair.after(60)
+    pair.advance_and_get_alarms(60)
     pair.paths[0]["state"] = "down"
     pair.statuses["a"] = pair.statuses["a"] | DEAF
-    pair.after(60)
-    pair.paths[0]["state"] = "up"  # its conntrackd comes a little later
-    pair.after(15)
+    pair.advance_and_get_alarms(60)
+    pair.paths[0]["state"] = "up"  # the gateway's conntrackd starts a little later
+    pair.advance_and_get_alarms(15)
     assert not pair.events
 
 
 def test_older_peer_raises_an_alarm_for_missing_messages_but_not_for_missing_probes(pair: Pair) -> None:
     del pair.monitors["b"]
     pair.statuses["a"]["silent"] = ["backup0"]
-    assert not pair.after(600)
+    assert not pair.advance_and_get_alarms(600)
     assert pair.requests <= 10
     pair.statuses["a"] |= DEAF
-    assert "do not arrive (from b to a)" in pair.after(30)[0]
+    assert "do not arrive (from b to a)" in pair.advance_and_get_alarms(30)[0]
 
 
 @pytest.mark.parametrize(("heard_at", "holds"), [(None, False), (10.0, False), (55.0, True)])
-def test_the_passive_gateway_proves_that_messages_arrive(pair: Pair, heard_at: float | None, holds: bool) -> None:
+def test_passive_gateways_proof_requires_conntrackd_messages_from_the_peer(
+    pair: Pair, heard_at: float | None, holds: bool
+) -> None:
     pair.now = 60.0
     pair.statuses["b"]["heard_at"] = heard_at
     assert [(proof.holds, proof.observed_at) for proof in pair.monitors["b"].proofs()] == [(holds, heard_at)]

@@ -32,11 +32,11 @@ class Gateway:
         self.pair = pair
         self.is_outdated = False
         self.broken: set[str] = set()
-        self.closed: set[str] = set()  # to those who come through the wire
+        self.closed: set[str] = set()  # the checks that fail only when probed over the network
         self.monitor = guest_monitor.GuestMonitor(ServicesConfig(guest_checks=pair.checks), self, self, self.rows)  # type: ignore[arg-type]
 
     def rows(self) -> list[dict[str, Any]]:
-        def finding(name: str, bad: set[str]) -> dict[str, Any]:
+        def make_probe_result(name: str, bad: set[str]) -> dict[str, Any]:
             return {
                 "state": "bad" if name in bad else "good",
                 "problem": "No." if name in bad else "",
@@ -51,8 +51,8 @@ class Gateway:
                 "port": check.port,
                 "address": "192.0.2.100",
                 "active": self is active,
-                "served": finding(check.name, missed),
-                "standby": finding(check.name, self.broken & {"portal", "dns"}),
+                "served": make_probe_result(check.name, missed),
+                "standby": make_probe_result(check.name, self.broken & {"portal", "dns"}),
             }
             for check in CHECKS
         ]
@@ -81,7 +81,7 @@ class Pair:
         self.active = Gateway(self)
         self.passive = Gateway(self)
 
-    def moves_after(self, seconds: int) -> int:
+    def count_failovers_within(self, seconds: int) -> int:
         for _ in range(seconds):
             self.now += 1
             for gateway in (self.active, self.passive):
@@ -115,12 +115,12 @@ def eager_pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
         ("portal", "dns", 0, "fails the check dns"),
     ],
 )
-def test_the_role_moves_only_on_evidence(
+def test_failed_guest_check_causes_a_failover_only_if_the_peer_would_do_better(
     pair: Pair, active_faults: str, passive_faults: str, moves: int, expected: str
 ) -> None:
     pair.active.broken = set(active_faults.split())
     pair.passive.broken = set(passive_faults.split())
-    assert pair.moves_after(2000) == moves
+    assert pair.count_failovers_within(2000) == moves
     assert [
         (alarm.severity, expected in alarm.remedy, "fail over manually" in alarm.remedy)
         for alarm in pair.active.monitor.alarms()
@@ -128,26 +128,28 @@ def test_the_role_moves_only_on_evidence(
 
 
 @pytest.mark.parametrize("check", ["portal", "dns"])
-def test_common_fault_that_no_self_test_finds_causes_no_failover(pair: Pair, check: str) -> None:
+def test_fault_on_both_gateways_causes_no_failover_if_self_tests_miss_it(pair: Pair, check: str) -> None:
     pair.active.closed = pair.passive.closed = {check}
-    assert pair.moves_after(2000) == 0
+    assert pair.count_failovers_within(2000) == 0
     assert ["both gateways pass" in alarm.remedy for alarm in pair.active.monitor.alarms()] == [True]
 
 
-def test_a_check_may_only_raise_an_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alarm_only_check_causes_no_failover(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(monkeypatch, moves_role=False)
     pair.active.broken = {"dns"}
-    assert pair.moves_after(100) == 0
+    assert pair.count_failovers_within(100) == 0
     assert "only raises an alarm" in next(pair.active.monitor.alarms()).remedy
 
 
-def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dhcp_probe_accepts_the_fallback_router_only_until_the_new_address_works(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def dhcp(_device: str, router: str, _limit_s: float) -> None:
         if router not in routers:
             raise NotServed("It names another router.")
 
     monkeypatch.setattr(guest_checks, "dhcp", dhcp)
-    monkeypatch.setattr(guest_checks._Prober, "_repeat", lambda *_: None)
+    monkeypatch.setattr(guest_checks._Prober, "_run_probe_loop", lambda *_: None)
     prober = guest_checks._Prober(
         True, {}, set(), GuestCheckTarget(GuestCheck("dhcp", "lan0"), "10.20.0.1", "lan0", "10.0.0.100")
     )
@@ -158,7 +160,9 @@ def test_a_new_guest_network_counts_once_it_has_been_served(monkeypatch: pytest.
 
 
 @pytest.mark.parametrize("step", ["after_active", "after_passive"])
-def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
+    step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def wait_for(state: str) -> str:
         deadline = time.monotonic() + 60
         while (standby := checks.status()["checks"][0]["standby"])["state"] != state:
@@ -195,66 +199,66 @@ def test_both_roles_run_the_command(step: str, tmp_path: Path, monkeypatch: pyte
         ("portal", "dhcp", 1, "fails the check portal"),
     ],
 )
-def test_one_failover_is_tried_if_the_check_says_so(
+def test_check_with_moves_role_tries_one_failover(
     eager_pair: Pair, active_faults: str, passive_faults: str, moves: int, expected: str
 ) -> None:
     eager_pair.active.broken = set(active_faults.split())
     eager_pair.passive.broken = set(passive_faults.split())
-    assert eager_pair.moves_after(2000) == moves
+    assert eager_pair.count_failovers_within(2000) == moves
     assert [expected in alarm.remedy for alarm in eager_pair.active.monitor.alarms()] == [True] * bool(expected)
 
 
 def test_common_fault_seen_first_on_one_gateway_causes_no_failover(pair: Pair) -> None:
     for gateway in (pair.active, pair.passive, pair.passive, pair.active):
         gateway.broken ^= {"portal"}
-        assert pair.moves_after(10) == 0
+        assert pair.count_failovers_within(10) == 0
 
 
 def test_failures_during_an_agent_restart_raise_no_alarm(pair: Pair) -> None:
     pair.active.closed = {"dhcp"}
-    assert pair.moves_after(9) == 0
+    assert pair.count_failovers_within(9) == 0
     assert not list(pair.active.monitor.alarms())
 
 
 def test_different_faults_on_both_gateways_cause_only_one_failover(eager_pair: Pair) -> None:
     eager_pair.active.closed = {"portal"}
     eager_pair.passive.broken = {"dhcp"}
-    assert eager_pair.moves_after(2000) == 1
+    assert eager_pair.count_failovers_within(2000) == 1
 
 
 def test_fault_seen_only_by_the_passive_gateway_causes_a_failover(eager_pair: Pair) -> None:
     eager_pair.active.closed = eager_pair.passive.closed = {"portal"}
-    assert eager_pair.moves_after(2000) == 1
+    assert eager_pair.count_failovers_within(2000) == 1
 
 
 @pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5), ("dns", 5)])
 def test_gateway_that_failed_a_check_can_become_active_again(eager_pair: Pair, check: str, after_s: int) -> None:
     for moves in (1, 2):
         eager_pair.active.broken = {check}
-        assert eager_pair.moves_after(60) == moves
+        assert eager_pair.count_failovers_within(60) == moves
         eager_pair.passive.broken = set()
-        eager_pair.moves_after(after_s)
+        eager_pair.count_failovers_within(after_s)
 
 
 def test_older_peer_causes_neither_alarm_nor_failover(pair: Pair) -> None:
     pair.passive.is_outdated = True
-    assert pair.moves_after(60) == 0
+    assert pair.count_failovers_within(60) == 0
     assert not list(pair.active.monitor.alarms())
     pair.active.broken = {"dhcp"}
-    assert pair.moves_after(60) == 0
+    assert pair.count_failovers_within(60) == 0
     assert len(list(pair.active.monitor.alarms())) == 1
 
 
-def test_a_fault_takes_three_failures_in_a_row_and_a_settled_role() -> None:
+def test_guest_check_fails_only_after_three_consecutive_failures_and_the_grace_period() -> None:
     def failing() -> None:
         raise NotServed("No.")
 
     for since, last in ((float("-inf"), "bad"), (float("inf"), "doubtful")):
-        finding = guest_checks.ProbeState(since=since)
+        make_probe_result = guest_checks.ProbeState(since=since)
         states = []
         for probe in (failing, failing, lambda: None, failing, failing, failing):
-            finding.run(probe)
-            states.append(finding.state)
+            make_probe_result.run(probe)
+            states.append(make_probe_result.state)
         assert states == ["doubtful", "doubtful", "good", "doubtful", "doubtful", last]
 
 

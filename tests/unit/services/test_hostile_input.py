@@ -32,7 +32,7 @@ from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.services.worker import ServicesWorker
 from tests.support.waiting import within
 from tests.unit.services.test_orchestrator import LoggingParticipant
-from tests.unit.services.test_services import SLEEP, processes
+from tests.unit.services.test_services import SLEEP, find_marked_processes
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ def test_unit_that_is_not_a_string_is_refused(unit: Any) -> None:
 @pytest.mark.parametrize(
     "value", ["[" * 100_000, "9" * 5000, b"[]", {"a": 1}, [[]], ["[["], 7, object(), "NaN", "\ud800"]
 )
-def test_a_key_of_a_wrong_type_is_named(key: str, value: Any) -> None:
+def test_error_names_the_declaration_key_that_has_a_wrong_type(key: str, value: Any) -> None:
     with pytest.raises(ConfigError, match=f"HSMX_CLUSTER_{key} "):
         Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", f"HSMX_CLUSTER_{key}": value})
 
@@ -99,7 +99,7 @@ def test_a_key_of_a_wrong_type_is_named(key: str, value: Any) -> None:
 def test_failing_stop_command_does_not_block_other_services(
     services: FirmwareServices, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """No process can be made, as when a service has forked without end."""
+    """No process can be created, as after a service's fork bomb."""
     declarations = [
         {"name": "loop", "run": SLEEP},
         {"name": "x", "start": ["/bin/true"], "stop": ["/bin/true"], "status": ["/bin/true"]},
@@ -111,7 +111,7 @@ def test_failing_stop_command_does_not_block_other_services(
 
     for stop in (services.before_passive, services.stop_now):
         services.after_active()
-        assert within(10, lambda: processes(f"{tmp_path}:loop"))
+        assert within(10, lambda: find_marked_processes(f"{tmp_path}:loop"))
         with monkeypatch.context() as patched:
             patched.setattr(managed_services, "Program", none)
             if stop == services.before_passive:
@@ -119,7 +119,7 @@ def test_failing_stop_command_does_not_block_other_services(
                     stop()
             else:
                 stop()
-            assert within(10, lambda: not processes(f"{tmp_path}:loop"))
+            assert within(10, lambda: not find_marked_processes(f"{tmp_path}:loop"))
         services.tick(boot_time_s())
 
 
@@ -132,10 +132,10 @@ def test_daemonising_service_does_not_multiply_on_restart(services: FirmwareServ
     for at in range(1, 9):
         assert within(10, lambda: managed.program is None or managed.program.code() is not None)
         services.tick(boot_time_s() + 100 * at)
-        assert within(10, lambda: len(processes(f"{tmp_path}:forks")) <= 1)
+        assert within(10, lambda: len(find_marked_processes(f"{tmp_path}:forks")) <= 1)
     assert within(10, lambda: len(starts.read_text()) >= 4)
     services.before_passive()
-    assert within(10, lambda: not processes(f"{tmp_path}:forks"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:forks"))
 
 
 def test_failing_participant_does_not_make_others_reconfigure() -> None:
@@ -176,14 +176,14 @@ def test_malformed_runner_replies_are_ignored() -> None:
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
-    reader = threading.Thread(target=runner._read, args=(ours, runner._waiting), daemon=True)
+    reader = threading.Thread(target=runner._read_replies, args=(ours, runner._waiting), daemon=True)
     reader.start()
 
     def answer() -> None:
         number = json.loads(theirs.recv(65536))["id"]
         for data in (b"\xff", b"[]", b"{}", b"[" * 60_000, b'{"id": [], "error": ""}', b'{"id": 1e999, "error": 1}'):
             theirs.send(data)
-        for _ in range(2):  # it has forked
+        for _ in range(2):  # a callable that has forked replies twice
             theirs.send(json.dumps({"id": number, "error": "no\x1b good" + "!" * 1000}).encode())
 
     for _ in range(2):
@@ -191,28 +191,28 @@ def test_malformed_runner_replies_are_ignored() -> None:
         answering.start()
         with pytest.raises(CommandFailed, match=r"^no good!{293}"):
             runner.call(0, 20.0, None)
-        answering.join(10)  # it sends once more than the call waits for
+        answering.join(10)  # the thread sends one reply more than the call expects
     theirs.close()
     reader.join(10)
     assert not reader.is_alive()
 
 
 def test_runner_exit_with_unread_requests_is_detected() -> None:
-    """The connection is reset then, not only closed."""
+    """Unread requests make the kernel reset the connection instead of closing it."""
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
     runner.ready = True
     ours.send(b"never read")
     theirs.close()
-    runner._read(ours, runner._waiting)
+    runner._read_replies(ours, runner._waiting)
     assert not runner.ready
     with pytest.raises(AppNotLoaded):
         runner.call(0, 20.0, None)
 
 
 def test_call_to_an_exited_runner_raises_app_not_loaded() -> None:
-    """What it has forked keeps the connection open."""
+    """A child process of the runner keeps the connection open."""
     runner = Runner()
     runner._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._program = Program(["/bin/true"], "nobody")
@@ -227,7 +227,7 @@ def test_calls_do_not_wait_for_the_search_for_leftover_processes(
     looking = threading.Event()
     looked = threading.Event()
     runner = Runner()
-    runner.set_user("hooks", ("/bin/true",), str(tmp_path))
+    runner.register_participant("hooks", ("/bin/true",), str(tmp_path))
     runner.ensure_running()
     assert runner._program is not None
     runner._program.wait(20)
@@ -242,7 +242,7 @@ def test_calls_do_not_wait_for_the_search_for_leftover_processes(
     assert runner._program is None, "nor is a new one started, which would be ended, too"
     looked.set()
     keeper.join(20)
-    runner.set_user("hooks", (), str(tmp_path))
+    runner.register_participant("hooks", (), str(tmp_path))
 
 
 def test_runner_that_fails_to_load_restarts_with_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -250,13 +250,13 @@ def test_runner_that_fails_to_load_restarts_with_back_off(tmp_path: Path, monkey
     starts = tmp_path / "starts"
     monkeypatch.setattr(hooks, "boot_time_s", lambda: now[0])
     runner = Runner()
-    runner.set_user("hooks", ("/bin/sh", "-c", f"echo >> {starts}"), str(tmp_path))
+    runner.register_participant("hooks", ("/bin/sh", "-c", f"echo >> {starts}"), str(tmp_path))
     for _ in range(3600):
         runner.ensure_running()
         if runner._program is not None:
             runner._program.wait(60)
         now[0] += 1
-    runner.set_user("hooks", (), str(tmp_path))
+    runner.register_participant("hooks", (), str(tmp_path))
     assert 20 <= len(starts.read_text()) <= 30, "in an hour"
 
 
@@ -312,10 +312,12 @@ def test_runner_survives_hooks_that_fork_block_signals_or_close_descriptors(tmp_
             assert "status 1" in outcome["closes"]
             assert "SystemExit" in outcome["exits"]
             assert "status 1" in outcome["odd"]
-            assert within(10, lambda: len(processes(f"{tmp_path}:app")) == 1), "only the one that has the app is left"
+            assert within(10, lambda: len(find_marked_processes(f"{tmp_path}:app")) == 1), (
+                "only the one that has the app is left"
+            )
     finally:
         hooks.configure({})
-    assert within(10, lambda: not processes(f"{tmp_path}:app"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
 def test_check_that_cannot_start_does_not_stop_other_checks(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from tests.unit.gateways import World
 
 
 class FakeWorker:
-    """The process of services, as far as its side can tell."""
+    """Stands in for the services worker, as the manager sees it."""
 
     def __init__(self) -> None:
         self.runs = False
@@ -69,7 +69,7 @@ def test_missing_conntrackd_is_reported_without_starting_the_worker(world: World
 
 def test_uninstalled_conntrackd_raises_an_alarm(world: World) -> None:
     services, _worker = create_manager(world, conntrack="no-such-conntrackd")
-    Path(world.a.config.state_dir, "conntrackd").mkdir()  # it has run here
+    Path(world.a.config.state_dir, "conntrackd").mkdir()  # conntrackd has run on this gateway before
     services.set_up(notify_heartbeat=False)
     (alarm,) = services.alarm_status()
     assert alarm["key"] == "conntrack"
@@ -77,7 +77,9 @@ def test_uninstalled_conntrackd_raises_an_alarm(world: World) -> None:
 
 
 @pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
-def test_job_intervals_are_long_without_work(world: World, program: str, periods_s: list[int]) -> None:
+def test_periodic_jobs_run_rarely_when_no_participant_has_work(
+    world: World, program: str, periods_s: list[int]
+) -> None:
     services, _worker = create_manager(world, conntrack=program)
     services.set_up(notify_heartbeat=False)
     assert [period_s() for period_s, _work in services.periodic_jobs().values()] == periods_s
@@ -92,7 +94,7 @@ def test_status_is_none_without_participants(world: World) -> None:
 
 
 def test_worker_runs_only_while_a_participant_has_work(world: World) -> None:
-    services, worker = create_manager(world, conntrack="true")  # any program
+    services, worker = create_manager(world, conntrack="true")  # any existing program will do
     services.set_up(notify_heartbeat=False)
     services.poll()
     status = services.status()
@@ -109,7 +111,7 @@ def test_worker_runs_only_while_a_participant_has_work(world: World) -> None:
 
 
 def test_hung_worker_delays_the_agents_start_by_one_second_at_most(world: World) -> None:
-    """Addresses that are leased still end otherwise before the agent adopts them."""
+    """With a longer delay, the leases of the addresses would expire before the agent adopts them."""
     services, worker = create_manager(world, conntrack="true")
     worker.hangs = True
     services.start()
@@ -142,7 +144,7 @@ def test_hung_worker_is_restarted_after_the_timeout(world: World, monkeypatch: p
     assert worker.requests[-2:] == ["configure", "look"]
 
 
-def test_a_missing_port_is_no_alarm_of_the_services(world, monkeypatch):
+def test_missing_network_port_raises_no_services_alarm(world, monkeypatch):
     def refuse():
         raise NetworkError("There is no port lan0 on this gateway.")
 

@@ -17,7 +17,7 @@ from tests.support.waiting import within
 
 
 class Recorder(Participant):
-    """A participant that notes its steps where all do."""
+    """A participant that records its steps in a shared list."""
 
     def __init__(self, name: str, steps: list[str]) -> None:
         self.name = name
@@ -66,12 +66,12 @@ def test_participants_of_all_features_have_a_fixed_order() -> None:
 
 
 def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
-    """What is killed only after the role was passed on may meet the other gateway's."""
+    """A process that is killed only after the handover could overlap with the peer's."""
     assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
 
 
 class LoggingParticipant:
-    """A participant that writes down its steps, and hangs in some until it is stopped."""
+    """A participant that records its steps, and hangs in selected steps until it is stopped."""
 
     exclusive = False
 
@@ -126,7 +126,7 @@ def start_orchestrator(
     return orchestrator, failed, reached
 
 
-def test_participants_become_active_in_their_order_and_passive_the_other_way_round() -> None:
+def test_participants_start_in_order_and_stop_in_reverse_order() -> None:
     log: list[str] = []
     orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log), LoggingParticipant("y", log))
     for turn, stage in enumerate((Stage.BEFORE_ACTIVE, Stage.ACTIVE, Stage.BEFORE_PASSIVE, Stage.PASSIVE), 1):
@@ -190,13 +190,13 @@ def test_participants_restart_on_request_after_an_emergency_stop() -> None:
 
 
 def test_request_right_after_an_emergency_stop_restarts_participants() -> None:
-    """The agent speaks again before the conductor has come to know that everything was stopped."""
+    """The agent's next request arrives before the orchestrator's thread has noticed the emergency stop."""
     log: list[str] = []
     x = LoggingParticipant("x", log, hangs="after_active")
     orchestrator, _failed, reached = start_orchestrator(x)
     orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: "x after_active" in log)
-    with orchestrator._changed:  # which keeps the conductor from seeing what is between the two
+    with orchestrator._changed:  # this keeps the orchestrator's thread from seeing the state between the two calls
         assert orchestrator.stop_now()
         orchestrator.request_stage(Stage.ACTIVE, 1)
     assert within(10, lambda: (Stage.ACTIVE, 1) in reached)
@@ -225,7 +225,7 @@ def test_second_emergency_stop_waits_for_the_first() -> None:
     assert not orchestrator.stop_now()
     assert "stopped" in log
     first.join()
-    with orchestrator._stopping:  # as a signal finds it, on the thread that stops everything
+    with orchestrator._stopping:  # as when a signal handler interrupts the thread that is in an emergency stop
         assert not orchestrator.stop_now()
 
 
@@ -251,7 +251,7 @@ def test_hanging_hook_blocks_neither_service_stops_nor_ticks() -> None:
     hook.freed.set()
 
 
-def test_a_stop_that_runs_late_does_not_end_what_the_next_term_has_started() -> None:
+def test_delayed_stop_does_not_affect_the_next_activation() -> None:
     steps: list[str] = []
     may_stop = threading.Event()
 

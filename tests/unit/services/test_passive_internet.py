@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.services import passive_internet
-from flask_hsmx_cluster.services.passive_internet import PassiveInternet, PassiveInternetConfig, rules
+from flask_hsmx_cluster.services.passive_internet import PassiveInternet, PassiveInternetConfig, render_nft_rules
 from tests.support.waiting import within
 
 LINK = {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"}
@@ -22,7 +22,7 @@ def setup(directory: Path, target: str = "127.0.0.1:1", **link: Any) -> dict[str
 
 
 class Kernel:
-    """In place of nft and ip: what would be in the kernel, and nothing of this machine."""
+    """Stands in for nft and ip, and records the rules and routes that they would set."""
 
     def __init__(self) -> None:
         self.table = self.route = ""
@@ -59,7 +59,10 @@ def test_packet_rules_reject_invalid_ports_and_addresses(tmp_path: Path, hostile
 
 
 def test_packet_rules_forward_only_the_peers_own_traffic(tmp_path: Path) -> None:
-    active = [line.strip() for line in rules(PassiveInternetConfig.parse(setup(tmp_path)), active=True).splitlines()]
+    active = [
+        line.strip()
+        for line in render_nft_rules(PassiveInternetConfig.parse(setup(tmp_path)), active=True).splitlines()
+    ]
     assert [line for line in active if line.endswith("accept")] == [
         'iifname "sync0" oifname != "sync0" ip saddr 10.99.0.2 accept',
         'oifname "sync0" iifname != "sync0" ip daddr 10.99.0.2 ct state established,related accept',
@@ -67,7 +70,7 @@ def test_packet_rules_forward_only_the_peers_own_traffic(tmp_path: Path) -> None
     assert 'oifname "sync0" drop' in active
     assert 'iifname "sync0" drop' in active
     assert [line for line in active if "masquerade" in line] == ['oifname != "sync0" ip saddr 10.99.0.2 masquerade']
-    passive = rules(PassiveInternetConfig.parse(setup(tmp_path)), active=False)
+    passive = render_nft_rules(PassiveInternetConfig.parse(setup(tmp_path)), active=False)
     assert "masquerade" not in passive
     assert "accept\n" not in passive.replace("policy accept;\n", "")
 
@@ -153,7 +156,7 @@ def test_status_reports_whether_the_target_is_reachable(tmp_path: Path, kernel: 
 
 
 def probe(participant: PassiveInternet, at_s: float) -> str:
-    """Let it look at the outside, and return the state that it then shows."""
+    """Let the participant probe the target, and return the resulting state."""
     participant._probe_result = {}
     participant.tick(at_s)
     assert within(10, lambda: participant.status()["state"] != "unknown")

@@ -21,13 +21,13 @@ from tests.unit.gateways import World
 from .test_manager import create_manager
 
 
-def verdicts(participant: Participant) -> tuple[list[bool], list[str]]:
+def get_proofs_and_alarms(participant: Participant) -> tuple[list[bool], list[str]]:
     status = participant.status()
     return [proof["holds"] for proof in status["proofs"]], [alarm["key"] for alarm in status["alarms"]]
 
 
 @pytest.mark.parametrize(("kind", "alarm"), [("services", "service_x"), ("hooks", "hooks_command")])
-def test_a_vanished_program_fails_the_proof_until_it_is_back(tmp_path: Path, kind: str, alarm: str) -> None:
+def test_readiness_proof_fails_while_a_services_program_is_missing(tmp_path: Path, kind: str, alarm: str) -> None:
     program = tmp_path / "program"
     participant: Participant = FirmwareServices() if kind == "services" else Hooks(Transition(), Runner())
     participant.configure(
@@ -39,18 +39,18 @@ def test_a_vanished_program_fails_the_proof_until_it_is_back(tmp_path: Path, kin
     )
     assert participant.status()["proofs"][0]["observed_at"] is None
     participant.tick(100.0)
-    assert verdicts(participant) == ([False], [alarm])
+    assert get_proofs_and_alarms(participant) == ([False], [alarm])
     shutil.copy("/bin/true", program)
     participant.tick(110.0)
-    assert verdicts(participant) == ([True], [])
+    assert get_proofs_and_alarms(participant) == ([True], [])
     assert participant.status()["proofs"][0]["observed_at"] == 110.0
 
 
-def test_a_script_needs_its_interpreter(tmp_path: Path) -> None:
+def test_script_without_its_interpreter_cannot_be_started(tmp_path: Path) -> None:
     script = tmp_path / "script"
     script.write_text("#!/opt/gone/python\n")
     script.chmod(0o755)
-    assert startable.program_obstacle([str(script)]) == "/opt/gone/python is missing or not executable."
+    assert startable.find_program_problem([str(script)]) == "/opt/gone/python is missing or not executable."
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_a_script_needs_its_interpreter(tmp_path: Path) -> None:
         ("loaded", "/usr/sbin/gone", "/usr/sbin/gone is missing or not executable."),
     ],
 )
-def test_a_unit_must_be_loaded_and_have_its_program(
+def test_systemd_unit_is_startable_only_if_loaded_and_its_program_exists(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, program: str, obstacle: str
 ) -> None:
     start = f"ExecStart={{ path={program} ; argv[]={program} ; ignore_errors=no ; start_time=[n/a] }}"
@@ -69,14 +69,14 @@ def test_a_unit_must_be_loaded_and_have_its_program(
     systemctl.write_text(f"#!/bin/sh\necho '{start}\nRootDirectory=\nLoadState={state}'\n")
     systemctl.chmod(0o755)
     monkeypatch.setattr(startable, "SYSTEMCTL", str(systemctl))
-    assert startable.unit_obstacle("x.service", 60.0) == obstacle
+    assert startable.find_unit_problem("x.service", 60.0) == obstacle
 
 
 @pytest.mark.parametrize(
     ("uid", "state", "allowed"),
     [(999, "not-found", False), (999, "masked", False), (999, "loaded", True), (0, "masked", True)],
 )
-def test_a_unit_needs_polkitd_unless_the_agent_is_root(
+def test_systemd_unit_needs_polkitd_unless_the_agent_is_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, uid: int, state: str, allowed: bool
 ) -> None:
     systemctl = tmp_path / "systemctl"
@@ -86,10 +86,10 @@ def test_a_unit_needs_polkitd_unless_the_agent_is_root(
     systemctl.chmod(0o755)
     monkeypatch.setattr(startable, "SYSTEMCTL", str(systemctl))
     monkeypatch.setattr(startable.os, "geteuid", lambda: uid)
-    assert ("polkitd" not in startable.unit_obstacle("x.service", 60.0)) is allowed
+    assert ("polkitd" not in startable.find_unit_problem("x.service", 60.0)) is allowed
 
 
-def test_a_service_that_crashed_while_active_is_no_alarm_afterwards(tmp_path: Path) -> None:
+def test_crashed_service_raises_no_alarm_once_the_gateway_is_passive(tmp_path: Path) -> None:
     services = FirmwareServices()
     services.configure({"owner": str(tmp_path), "services": [{"name": "x", "run": ["/bin/false"]}]})
     services.after_active()
@@ -101,18 +101,18 @@ def test_a_service_that_crashed_while_active_is_no_alarm_afterwards(tmp_path: Pa
     assert within(5, has_alarm)
     services.after_passive()
     services.tick(boot_time_s())
-    assert verdicts(services) == ([True], [])
+    assert get_proofs_and_alarms(services) == ([True], [])
 
 
-def test_only_a_check_that_moves_the_role_has_a_proof(tmp_path: Path) -> None:
+def test_only_checks_that_can_cause_a_failover_have_a_readiness_proof(tmp_path: Path) -> None:
     checks = Checks(Runner())
     declared = [{"name": str(moves), "command": ["/bin/false"], "moves_role": moves} for moves in (True, False)]
     checks.configure({"owner": str(tmp_path), "checks": declared})
-    assert within(5, lambda: verdicts(checks) == ([False], ["check_True", "check_False"]))
+    assert within(5, lambda: get_proofs_and_alarms(checks) == ([False], ["check_True", "check_False"]))
     checks.configure({})
 
 
-def test_a_stalled_worker_gives_old_evidence_and_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_worker_makes_proofs_stale_and_raises_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     declared = ServicesConfig(services=(Service("x", run=("/bin/true",)),))
     manager, worker = create_manager(world, services=declared.to_json(), conntrack="")
     reply: dict[str, Any] = {"stage": "after_passive", "ticked_at": boot_time_s() - 60, "participants": {}}
@@ -125,7 +125,7 @@ def test_a_stalled_worker_gives_old_evidence_and_an_alarm(world: World, monkeypa
     assert [alarm["key"] for alarm in manager.alarm_status()] == ["services_stalled"]
 
 
-def test_a_pair_without_services_needs_no_proof(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_without_services_has_no_services_proof(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     manager, _worker = create_manager(world, conntrack="")
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
     manager.set_up(notify_heartbeat=False)

@@ -31,7 +31,7 @@ from tests.support.waiting import within
 SLEEP = ["/bin/sleep", "3600"]
 
 
-def processes(mark: str) -> list[int]:
+def find_marked_processes(mark: str) -> list[int]:
     """Return the processes that carry a mark."""
     pids = []
     for directory in Path("/proc").iterdir():
@@ -43,13 +43,13 @@ def processes(mark: str) -> list[int]:
     return pids
 
 
-def programs(mark: str) -> list[int]:
-    """Return those that another one of them has not forked."""
-    pids = processes(mark)
+def find_top_level_processes(mark: str) -> list[int]:
+    """Return the marked processes whose parent is not marked."""
+    pids = find_marked_processes(mark)
     with suppress(OSError):
         parents = {item: int(Path(f"/proc/{item}/stat").read_text().rpartition(")")[2].split()[1]) for item in pids}
         return [item for item in pids if parents[item] not in pids]
-    return programs(mark)  # one has just ended
+    return find_top_level_processes(mark)  # the process has just exited
 
 
 # What is stated -------------------------------------------------------------------------------------------
@@ -81,7 +81,7 @@ def test_invalid_service_is_refused_with_a_reason(declared: Any, text: str) -> N
     assert caught.value.remedy
 
 
-def test_hooks_of_the_configuration_are_commands() -> None:
+def test_hooks_declared_in_the_configuration_are_parsed_as_commands() -> None:
     assert hook_from({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
     for declared in (
         {"name": "x", "step": "after_active"},
@@ -108,10 +108,10 @@ def test_services_config_survives_a_json_round_trip() -> None:
 
 def test_program_that_times_out_is_killed_with_its_children(tmp_path: Path) -> None:
     program = Program(["/bin/sh", "-c", "sleep 3600 & wait"], str(tmp_path))
-    assert within(10, lambda: len(processes(str(tmp_path))) == 2)
+    assert within(10, lambda: len(find_marked_processes(str(tmp_path))) == 2)
     with pytest.raises(CommandFailed, match="did not finish within"):
         program.succeed(0)
-    assert within(10, lambda: not processes(str(tmp_path)))
+    assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
 def test_failed_program_reports_its_cause() -> None:
@@ -119,11 +119,13 @@ def test_failed_program_reports_its_cause() -> None:
         Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").succeed(10)
 
 
-def test_leftover_processes_are_found_by_their_mark(tmp_path: Path) -> None:
+def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path) -> None:
     Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).succeed(10)
-    assert within(10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in processes(str(tmp_path))] == ["sleep\n"])
+    assert within(
+        10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in find_marked_processes(str(tmp_path))] == ["sleep\n"]
+    )
     assert kill_leftovers(str(tmp_path)) == 1
-    assert within(10, lambda: not processes(str(tmp_path)))
+    assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
 # The firmware's services ------------------------------------------------------------------------------------
@@ -133,7 +135,7 @@ def test_leftover_processes_are_found_by_their_mark(tmp_path: Path) -> None:
 def firmware(tmp_path: Path) -> Iterator[FirmwareServices]:
     services = FirmwareServices()
     yield services
-    with suppress(ClusterError):  # one cannot be stopped
+    with suppress(ClusterError):  # some tests declare a service that cannot be stopped
         services.configure({"services": []})
 
 
@@ -141,7 +143,7 @@ def configure(services: FirmwareServices, tmp_path: Path, *declared: dict[str, A
     services.configure({"owner": str(tmp_path), "services": list(declared)})
 
 
-def runs(services: FirmwareServices) -> list[str]:
+def list_running_services(services: FirmwareServices) -> list[str]:
     return [item["name"] for item in services.status()["services"] if item["runs"]]
 
 
@@ -154,18 +156,18 @@ def test_services_run_in_their_declared_role_and_stage(firmware: FirmwareService
         {"name": "both", "run": SLEEP, "runs_on": "both"},
     )
     firmware.tick(boot_time_s())
-    assert runs(firmware) == ["both"]
+    assert list_running_services(firmware) == ["both"]
     firmware.before_active()
-    assert runs(firmware) == ["early", "both"]
+    assert list_running_services(firmware) == ["early", "both"]
     firmware.after_active()
-    assert runs(firmware) == ["late", "early", "both"]
+    assert list_running_services(firmware) == ["late", "early", "both"]
     firmware.tick(boot_time_s())
     firmware.before_passive()
-    assert runs(firmware) == ["both"]
+    assert list_running_services(firmware) == ["both"]
     firmware.after_passive()
     firmware.tick(boot_time_s())
-    assert runs(firmware) == ["both"]
-    assert not processes(f"{tmp_path}:late")
+    assert list_running_services(firmware) == ["both"]
+    assert not find_marked_processes(f"{tmp_path}:late")
 
 
 def test_crashing_service_restarts_with_back_off_and_raises_an_alarm(
@@ -182,7 +184,7 @@ def test_crashing_service_restarts_with_back_off_and_raises_an_alarm(
 
         assert within(10, died)
         firmware.tick(now)
-        assert runs(firmware) == [], "not at once"
+        assert list_running_services(firmware) == [], "not at once"
         now += 2 ** (again - 1)
         firmware.tick(now)
     [alarm] = firmware.status()["alarms"]
@@ -191,7 +193,7 @@ def test_crashing_service_restarts_with_back_off_and_raises_an_alarm(
 
 
 def test_no_service_starts_after_an_emergency_stop(firmware: FirmwareServices, tmp_path: Path) -> None:
-    """The agent is silent while a start is under way: it ends, and no other one begins."""
+    """The agent falls silent during a start. That service is stopped, and no other service starts."""
     started = tmp_path / "started"
     stopped = tmp_path / "stopped"
     configure(
@@ -220,16 +222,16 @@ def test_no_service_starts_after_an_emergency_stop(firmware: FirmwareServices, t
     firmware.stop_now()
     thread.join(30)
     assert refused
-    assert runs(firmware) == []
+    assert list_running_services(firmware) == []
     assert within(10, stopped.exists)
     assert within(10, lambda: all(item.code() is not None for item in firmware._detached))
     firmware.tick(boot_time_s())
-    assert runs(firmware) == []
-    assert not processes(f"{tmp_path}:next")
+    assert list_running_services(firmware) == []
+    assert not find_marked_processes(f"{tmp_path}:next")
 
 
 def test_children_of_a_service_are_stopped_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
-    """Its children would be a second daemon: on the other gateway, or beside the one that is started again."""
+    """Leftover children would be a second daemon, beside the peer's or beside the restarted one."""
     child = tmp_path / "child"
     deaf = f'trap "" TERM; touch {child}; while :; do sleep 0.05; done'
     leaves = f"sh -c '{deaf}' & while [ ! -e {tmp_path}/end ]; do sleep 0.02; done"
@@ -243,13 +245,13 @@ def test_children_of_a_service_are_stopped_with_it(firmware: FirmwareServices, t
         return bool(firmware.status()["services"][0]["problem"])
 
     assert within(10, died)
-    assert within(10, lambda: not processes(f"{tmp_path}:x"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:x"))
     (tmp_path / "end").unlink()
     child.unlink()
     firmware.after_active()
     assert within(10, child.exists)
     firmware.stop_now()
-    assert within(10, lambda: not processes(f"{tmp_path}:x"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:x"))
 
 
 def test_service_whose_status_command_reports_running_is_stopped_on_the_passive_gateway(
@@ -266,10 +268,10 @@ def test_service_whose_status_command_reports_running_is_stopped_on_the_passive_
     configure(firmware, tmp_path, declared)
     firmware.tick(boot_time_s())
     assert not flag.exists()
-    assert runs(firmware) == []
+    assert list_running_services(firmware) == []
     firmware.after_active()
     assert flag.exists()
-    assert runs(firmware) == ["x"]
+    assert list_running_services(firmware) == ["x"]
     firmware.before_passive()
     assert not flag.exists()
 
@@ -324,7 +326,7 @@ def link() -> Iterator[ServicesProcess]:
     link.stop()
 
 
-def stages(client: ServicesClient, seconds: float = 20) -> list[events.Event]:
+def receive_stage_events(client: ServicesClient, seconds: float = 20) -> list[events.Event]:
     pids: list[events.Event] = []
 
     def received() -> bool:
@@ -344,33 +346,34 @@ def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: Servic
     link.ask("configure", setup=setup)
     term = Term(4, "a")
     assert client.set_stage(BEFORE_ACTIVE, "why", term)
-    assert stages(client) == [events.ServicesReady(term, False)]
+    assert receive_stage_events(client) == [events.ServicesReady(term, False)]
     assert not client.set_stage(ACTIVE, "why", term)
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     for _ in range(3):
         client.feed_watchdog(boot_time_s())
     assert client.set_stage(BEFORE_PASSIVE, "why", term)
-    assert stages(client) == [events.ServicesReady(term, True)]
-    assert not processes(f"{tmp_path}:x")
+    assert receive_stage_events(client) == [events.ServicesReady(term, True)]
+    assert not find_marked_processes(f"{tmp_path}:x")
     client.set_stage(ACTIVE, "why", term)
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
-    assert within(20, lambda: not processes(f"{tmp_path}:x"))
+    assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
 
 
 def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
-    client = ServicesClient(link, lambda *told: None)
+    client = ServicesClient(link, lambda *_args: None)
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link.ask("configure", setup=setup)
     client.set_stage(ACTIVE, "why", Term(4, "a"))
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     link.ask("configure", setup={**setup, "bound_s": 0.01})
-    client.feed_watchdog(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
-    assert within(20, lambda: not processes(f"{tmp_path}:x"))
+    # A message that waited in the socket for too long does not reset the watchdog.
+    client.feed_watchdog(boot_time_s() - 5)
+    assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
     assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
     link.ask("configure", setup=setup)
-    assert within(20, lambda: client.feed_watchdog(boot_time_s()) or processes(f"{tmp_path}:x")), (
+    assert within(20, lambda: client.feed_watchdog(boot_time_s()) or find_marked_processes(f"{tmp_path}:x")), (
         "it has only stood still"
     )
 
@@ -412,7 +415,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     checks.configure({"owner": str(tmp_path), "checks": looks, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
-        [program] = programs(f"{tmp_path}:app")  # both use the same one
+        [program] = find_top_level_processes(f"{tmp_path}:app")  # hooks and checks share one runner
         with pytest.raises(CommandFailed) as caught:
             hooks.after_active()
         for text in ("ValueError: no good", "status -6", "exceeded its time limit"):
@@ -422,7 +425,8 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
             20,
             lambda: (
                 not any(
-                    b"sleep" in Path("/proc", str(item), "comm").read_bytes() for item in processes(f"{tmp_path}:app")
+                    b"sleep" in Path("/proc", str(item), "comm").read_bytes()
+                    for item in find_marked_processes(f"{tmp_path}:app")
                 )
             ),
         )
@@ -443,17 +447,17 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
 
         def again() -> bool:
             hooks.tick(boot_time_s())
-            return len(programs(f"{tmp_path}:app")) == 1 and bool(hooks.status()["ready"])
+            return len(find_top_level_processes(f"{tmp_path}:app")) == 1 and bool(hooks.status()["ready"])
 
         assert within(60, again), "it is started again"
     finally:
         checks.configure({})
         hooks.configure({})
-    assert within(10, lambda: not processes(f"{tmp_path}:app"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
 def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What a callable has forked keeps the connection open, and would be taken for the process that is gone."""
+    """A callable's child process keeps the connection open, and could be mistaken for the dead runner."""
     monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
     app = tmp_path / "hooked.py"
     app.write_text(
@@ -469,14 +473,14 @@ def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monke
     hooks.configure({"owner": str(tmp_path), "hooks": declared, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
-        [program] = programs(f"{tmp_path}:app")
+        [program] = find_top_level_processes(f"{tmp_path}:app")
         hooks.after_active()
-        assert within(20, lambda: len(processes(f"{tmp_path}:app")) == 2)
+        assert within(20, lambda: len(find_marked_processes(f"{tmp_path}:app")) == 2)
         os.kill(program, signal.SIGKILL)
         assert within(20, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
             runner.call(0, 20.0, None)
-        assert within(20, lambda: not processes(f"{tmp_path}:app")), "nobody looks after it any more"
+        assert within(20, lambda: not find_marked_processes(f"{tmp_path}:app")), "nobody looks after it any more"
     finally:
         hooks.configure({})
 

@@ -6,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.services import text as services_words
+from flask_hsmx_cluster.services import text as services_text
 
 TRACKING = {"state": "running", "active": False, "problem": "", "entries": {"own": 17, "peer": 4}, "last_commit": None}
 WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 35.0, "through_peer": True}
 
 
-def describe(**told: Any) -> services_words.ServicesSummary:
-    services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **told}
-    summary = services_words.describe({"services": services, "cluster": {}, "alarms": []})
+def describe(**overrides: Any) -> services_text.ServicesSummary:
+    services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **overrides}
+    summary = services_text.describe({"services": services, "cluster": {}, "alarms": []})
     assert summary is not None
     return summary
 
@@ -62,7 +62,7 @@ def test_passive_internet_status_is_described(changes: dict[str, Any], kind: str
 def test_disabled_features_are_not_described() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
-    assert services_words.describe({"services": services, "cluster": {}, "alarms": []}) is None
+    assert services_text.describe({"services": services, "cluster": {}, "alarms": []}) is None
 
 
 def test_stopped_service_takes_precedence_in_the_summary() -> None:
