@@ -49,7 +49,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
 
-    def _set_up_at_start(self) -> None:
+    def _first_set_up(self) -> None:
         self.set_up(START_TIMEOUT_S)
 
     def set_up(self, within_s: float | None = None) -> str:

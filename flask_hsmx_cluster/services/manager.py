@@ -111,7 +111,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def _choose_interval_s(self, period_s: float) -> float:
         return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
 
-    def _set_up_at_start(self) -> None:
+    def _first_set_up(self) -> None:
         self.set_up(notify_heartbeat=False, within_s=START_TIMEOUT_S)
 
     def set_up(self, notify_heartbeat: bool = True, within_s: float | None = None) -> str:

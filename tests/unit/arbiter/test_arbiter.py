@@ -587,7 +587,7 @@ def test_malformed_worker_message_ends_the_worker_but_not_the_agent(expected: di
     link = ArbiterProcess()
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    link._prompt = ours
+    link._fast = ours
     arbiter_client = ArbiterClient(link, required=True)
     with ours, theirs:
         theirs.sendall(json.dumps(ANSWERED).encode() + b"\n")
