@@ -118,7 +118,7 @@ def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
     )
 
 
-def hook_runner() -> tuple[str, ...]:
+def build_hook_runner_command() -> tuple[str, ...]:
     """Return the hook runner's command: this process's command line with ``hooks`` in place of ``agent``."""
     *before, last = sys.orig_argv
     return (*before, "hooks") if last == "agent" else ()
@@ -170,7 +170,7 @@ def run_agent(info: ScriptInfo) -> NoReturn:
 
 def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     with info.load_app().app_context():
-        config = extension.agent_config(hook_runner())
+        config = extension.agent_config(build_hook_runner_command())
     return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
 
 

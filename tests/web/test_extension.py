@@ -139,12 +139,12 @@ def test_services_hooks_and_checks_are_passed_to_the_agent(tmp_path: Path) -> No
 
 
 def test_the_agent_calls_hooks_by_the_command_that_started_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    from flask_hsmx_cluster.cli.agent import hook_runner
+    from flask_hsmx_cluster.cli.agent import build_hook_runner_command
 
     monkeypatch.setattr("sys.orig_argv", ["python", "-m", "flask", "--app", "agent", "cluster", "agent"])
-    assert hook_runner() == ("python", "-m", "flask", "--app", "agent", "cluster", "hooks")
+    assert build_hook_runner_command() == ("python", "-m", "flask", "--app", "agent", "cluster", "hooks")
     monkeypatch.setattr("sys.orig_argv", ["python", "start.py"])
-    assert hook_runner() == ()
+    assert build_hook_runner_command() == ()
 
 
 def test_firmware_version_may_be_callable(make_app: Any) -> None:

@@ -60,8 +60,8 @@ def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) 
 
 
 def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
-    from babel.find_field_messages import Catalog
-    from babel.find_field_messages.mofile import write_mo
+    from babel.messages import Catalog
+    from babel.messages.mofile import write_mo
 
     catalog = Catalog("de")
     catalog.add("Log out", "Abmelden")
@@ -95,8 +95,8 @@ def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed
 
 
 def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
-    from babel.find_field_messages import Catalog
-    from babel.find_field_messages.mofile import write_mo
+    from babel.messages import Catalog
+    from babel.messages.mofile import write_mo
 
     text = Sentence("Not ready: %(why)s", why=Sentence("%(port)s is down", port="<lan0>"))
     formed.alarms = [{"key": "port", "severity": "warning", "text": text, "remedy": "Plug it in.", "since_s": 1}]
