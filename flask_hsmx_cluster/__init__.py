@@ -63,7 +63,7 @@ _HOME = (
 
 
 def __getattr__(name: str) -> object:
-    if name == "cli":  # an app has our commands without importing them
+    if name == "cli":  # the command line is imported only on first use
         return import_module(".cli", __name__)
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -91,9 +91,9 @@ class ConfigVars:
     FIREWALL = "HSMX_CLUSTER_FIREWALL"
     #: Replicated directories: see docs/services.md. A list, or its JSON. Default: none.
     FILES = "HSMX_CLUSTER_FILES"
-    #: Seconds between two full passes over them. Default 60.
+    #: Seconds between two full passes over the replicated directories. Default 60.
     FILES_EVERY = "HSMX_CLUSTER_FILES_EVERY"
-    #: TCP port of both gateways' sshd, over which they are pulled. Default 22.
+    #: TCP port of both gateways' sshd, over which files are pulled. Default 22.
     SSH_PORT = "HSMX_CLUSTER_SSH_PORT"
     #: Public host key of this gateway's sshd. Default ``/etc/ssh/ssh_host_ed25519_key.pub``.
     SSH_HOST_KEY = "HSMX_CLUSTER_SSH_HOST_KEY"
@@ -203,13 +203,13 @@ class Config:
         )
 
     def firmware(self) -> str:
-        """Return the firmware's version, asking the host if it gave a callable."""
+        """Return the firmware's version, calling the host's function if it gave one."""
         version = self.firmware_version
         try:
             return _checked_firmware(version() if callable(version) else version)
         except ClusterError:
             raise
-        except Exception as error:  # the host's code
+        except Exception as error:  # the host's function may raise anything
             raise _config_error(
                 ConfigVars.FIRMWARE_VERSION,
                 f"cannot be had: {type(error).__name__}: {error!s:.200}.",
@@ -437,13 +437,13 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
     try:
         parsed_url = make_url(url)
     except (ArgumentError, ValueError, TypeError):
-        # The value is not repeated: it holds a password.
+        # The error does not quote the URL, which holds a password.
         raise _config_error(
             ConfigVars.DATABASE_URL,
             "is not an SQLAlchemy URL.",
             "For example postgresql+psycopg://user:password@/name.",
         ) from None
-    if parsed_url.get_backend_name() == "postgres":  # libpq takes this, SQLAlchemy does not
+    if parsed_url.get_backend_name() == "postgres":  # libpq accepts this form, but SQLAlchemy does not
         url = parsed_url.set(drivername=parsed_url.drivername.replace("postgres", "postgresql", 1))
     return url if isinstance(url, str) else str(url.render_as_string(hide_password=False))
 

@@ -21,13 +21,13 @@ HELP = "Manage the high-availability cluster."
 
 
 def command_for(app: Flask) -> click.Command:
-    """Return the app's ``cluster`` command: ours, its own, or both under the one name."""
-    found = app.cli.commands.get(NAME)
-    if found is None:
+    """Return the app's ``cluster`` command: the extension's, the host's, or a merge of both."""
+    host_command = app.cli.commands.get(NAME)
+    if host_command is None:
         return _Lazy(NAME, help=HELP)
-    if "hsmx_cluster" not in app.extensions or isinstance(found, _Lazy) or found is _ours():
-        return found
-    return _Both(found)
+    if "hsmx_cluster" not in app.extensions or isinstance(host_command, _Lazy) or host_command is _ours():
+        return host_command
+    return _Both(host_command)
 
 
 def _ours() -> click.Group:
@@ -37,7 +37,7 @@ def _ours() -> click.Group:
 
 
 class _Lazy(AppGroup):
-    """Stands for our group, so that a web worker does not load the command line."""
+    """A lazy proxy for the ``cluster`` group, so that a web worker does not import the command line."""
 
     @property
     def commands(self) -> MutableMapping[str, click.Command]:
@@ -45,7 +45,7 @@ class _Lazy(AppGroup):
 
     @commands.setter
     def commands(self, _empty: MutableMapping[str, click.Command]) -> None:
-        """Ignore click's constructor."""
+        """Ignore the value that click's constructor assigns."""
 
     def invoke(self, ctx: click.Context) -> Any:
         return _ours().invoke(ctx)
@@ -55,7 +55,10 @@ class _Lazy(AppGroup):
 
 
 class _Both(_Lazy):
-    """Passes the whole command line to one of the two, so that the host's group keeps its options and callback."""
+    """Merges the extension's and the host's ``cluster`` groups.
+
+    The chosen group gets the whole command line, so the host's group keeps its options and callback.
+    """
 
     def __init__(self, hosts: click.Command) -> None:
         super().__init__(NAME, help=HELP)
@@ -66,7 +69,7 @@ class _Both(_Lazy):
     ) -> click.Context:
         if args == ["--help"] or (not args and (self._hosts.no_args_is_help or extra.get("resilient_parsing"))):
             return super().make_context(info_name, ["--help"], parent, **extra)
-        # Ours first: the agent's unit and operators' scripts count on them.
+        # The extension's commands take precedence, because the agent's unit and operators' scripts rely on them.
         chosen = _ours() if args and args[0] in _ours().commands else self._hosts
         return chosen.make_context(info_name, args, parent, **extra)
 
@@ -86,7 +89,7 @@ class _Both(_Lazy):
 
 
 class _EntryPoint(click.Command):
-    """Flask prefers an entry point to the app's command of the same name; this one asks the app."""
+    """The ``cluster`` entry point. Flask prefers it to the app's command of that name, so it delegates to the app."""
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any

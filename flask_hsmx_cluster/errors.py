@@ -12,7 +12,7 @@ from .core.i18n.sentence import Sentence
 
 #: A row's values by column, as text.
 Values = dict[str, str | None]
-#: Characters of one row of a conflict.
+#: Maximum size of one row in a conflict, characters.
 _CONFLICT_CHARACTERS = 6000
 _TIMED_OUT = Sentence("the operation timed out")
 _CLOSED = Sentence("the connection was closed unexpectedly")
@@ -67,9 +67,9 @@ class ClusterError(Exception):
 
 
 class ConfigError(ClusterError):
-    """What the host's developer configured is missing, malformed, or contradicts itself.
+    """The host's configuration is missing, malformed or contradictory.
 
-    That is a ``HSMX_CLUSTER_*`` key, or the scope of a table.
+    This covers the ``HSMX_CLUSTER_*`` keys and the scopes of tables.
     """
 
     code = "config"
@@ -122,7 +122,7 @@ class PeerUnavailable(ClusterError):
 
 
 class Replaced(PeerUnavailable):
-    """The cluster has gone on without this gateway, with a key that it does not know."""
+    """This gateway was replaced in its cluster, which now uses a key that this gateway does not know."""
 
     code = "replaced"
 
@@ -142,7 +142,7 @@ class NetworkError(ClusterError):
 
 
 class DataConflict(ClusterError):
-    """A change that is kept in quarantine does not fit the active gateway's data any more; nothing was changed.
+    """A quarantined change conflicts with the active gateway's data. Nothing was changed.
 
     :param kind: ``changed``, ``exists``, ``gone``, ``unique`` (another row has the value), ``reference`` (a foreign
         key), ``rule`` (another constraint), ``schema``, ``order`` (an earlier change of the row waits), ``trigger``
@@ -150,7 +150,7 @@ class DataConflict(ClusterError):
     :param wanted: the row as the change would make it, by column, as text; None for a deletion.
     :param present: the active gateway's row that stands against it, if there is one.
     :param base: the row that the change was based on, if known.
-    :param seen: stands for the present row: to overwrite it, and no later one, hand it in again.
+    :param seen: a token for the present row. Pass it back to overwrite exactly that version of the row.
     """
 
     code = "conflict"
@@ -179,13 +179,13 @@ class DataConflict(ClusterError):
         return self.kind in ("changed", "exists", "trigger") or (self.kind == "order" and bool(self.seen))
 
     def as_dict(self) -> dict[str, object]:
-        shown = {"wanted": self.wanted, "present": self.present, "base": self.base}
+        rows = {"wanted": self.wanted, "present": self.present, "base": self.base}
         return {
             **super().as_dict(),
             "kind": self.kind,
             "can_overwrite": self.can_overwrite,
             "seen": self.seen,
-            **{name: values and _clipped(values) for name, values in shown.items()},
+            **{name: values and _clipped(values) for name, values in rows.items()},
         }
 
 
@@ -210,7 +210,7 @@ class FindingJson(TypedDict):
 
 @dataclass(frozen=True)
 class Finding:
-    """One thing that a check found.
+    """One problem that a check has found.
 
     :param key: stable name of the check, for example ``virtual_ip_in_use``.
     :param text: what was found, in words.
@@ -230,7 +230,7 @@ class Finding:
 
 
 def blocking_first(findings: Iterable[Finding]) -> list[Finding]:
-    """Return what forbids something before what only warns, else in the same order: the first one is the reason."""
+    """Sort blocking findings before warnings, keeping the order otherwise. The first finding is the reported reason."""
     return sorted(findings, key=lambda finding: not finding.blocking)
 
 
@@ -258,7 +258,7 @@ def cause_of(error: BaseException) -> str:
     """
     if isinstance(error, ClusterError):
         return error.message
-    if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib
+    if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib wraps the original error
         return cause_of(wrapped)
     if isinstance(error, OSError) and (cause := _system_cause(error)):
         return Sentence("%(cause)s (%(path)s)", cause=cause, path=error.filename) if error.filename else cause
@@ -283,7 +283,7 @@ def cause_of_errno(number: int) -> str:
 
 
 def _system_cause(error: OSError) -> str:
-    # By name, because the agent must not load ssl. Their numbers are not errno values.
+    # ssl errors are matched by name, because the agent must not import ssl. Their numbers are not errno values.
     kinds = {kind.__name__ for kind in type(error).__mro__}
     if "gaierror" in kinds:
         return Sentence("the host name could not be resolved")

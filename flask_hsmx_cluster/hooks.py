@@ -66,7 +66,7 @@ class _RoleChangeJson(TypedDict):
 
 
 class _Call(TypedDict):
-    """``number`` is the index of the function. ``told`` is the argument of a hook; a check has none."""
+    """A request to call a function. ``number`` is its index. ``told`` is a hook's argument; a check has none."""
 
     id: int
     number: int
@@ -139,7 +139,7 @@ class HookRunner:
                 code = os.waitstatus_to_exitcode(status)
                 if is_overdue or code == -signal.SIGALRM:
                     with contextlib.suppress(ProcessLookupError):
-                        os.killpg(pid, signal.SIGKILL)  # its children too
+                        os.killpg(pid, signal.SIGKILL)  # also kill the process's children
                     self._reply(call_id, Sentence("it exceeded its time limit and was stopped"))
                 elif code:
                     self._reply(call_id, Sentence("its process exited with status %(code)s", code=code))

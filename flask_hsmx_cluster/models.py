@@ -160,7 +160,7 @@ class RevisionLink(Base):
 
 
 class RevisionLinkEnd(Base):
-    """Where a link ends on one gateway."""
+    """One gateway's end of a link."""
 
     __tablename__ = "revision_link_end"
 
@@ -261,7 +261,7 @@ class RevisionNotify(Base):
 
 
 class RevisionInterface(Base):
-    """An own address of a gateway, of a revision."""
+    """A gateway's own address in a revision."""
 
     __tablename__ = "revision_interface"
 
@@ -274,7 +274,7 @@ class RevisionInterface(Base):
 
 
 class RevisionHead(_One, Base):
-    """Which revision is in force, which one is prepared, and which one contradicts it."""
+    """The applied, the prepared and the conflicting revision."""
 
     __tablename__ = "revision_head"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -319,7 +319,7 @@ class PeerMac(Base):
 
 
 class Joining(_One, Base):
-    """A join that was agreed but whose last answer has not come: the revision is the prepared one."""
+    """An agreed join whose final answer has not arrived. Its revision is the prepared one."""
 
     __tablename__ = "joining"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -343,7 +343,7 @@ class Pairing(_One, Base):
 
 
 class ReservedTerm(_One, Base):
-    """The highest term that is reserved for a claim."""
+    """The highest term that this gateway has reserved for becoming active."""
 
     __tablename__ = "reserved_term"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -352,7 +352,7 @@ class ReservedTerm(_One, Base):
 
 
 class DataStanding(_One, Base):
-    """Whether this gateway's data may be older than the peer's, should it start alone."""
+    """Whether this gateway's data may be older than the peer's, in case it starts without the peer."""
 
     __tablename__ = "data_standing"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -367,7 +367,7 @@ class DataStanding(_One, Base):
 
 
 class Maintenance(_One, Base):
-    """Until when this gateway is in maintenance, see :class:`.linux.clock.Moment`: it has to survive a reboot."""
+    """The end of this gateway's maintenance, stored as a :class:`.core.linux.clock.Moment` to survive a reboot."""
 
     __tablename__ = "maintenance"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -378,7 +378,7 @@ class Maintenance(_One, Base):
 
 
 class Guide(_One, Base):
-    """The latest renewal. Its progress is derived from the gateways' current state."""
+    """The latest guided renewal of the gateways. Its progress is derived from their current state."""
 
     __tablename__ = "guide"
     __table_args__ = (CheckConstraint("id = 1"),)

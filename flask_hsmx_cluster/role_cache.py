@@ -59,6 +59,6 @@ class RoleCache:
                 log.debug("The role is unknown: %s", error.message)
                 break
             role: Role = status["node"]["role"]
-            # A member whose settings are not in force is not alone: the other gateway may be active.
+            # A member whose settings are not applied is not standalone: the peer may be active.
             return "unknown" if role == "standalone" and status["cluster"] is not None else role
         return "unknown"

@@ -27,22 +27,22 @@ from cryptography.x509.oid import NameOID
 #: Certificate and key, as installed; and the certificate that was there when the machine started.
 INSTALLED = "https.pem"
 IN_FORCE = "https-in-force.pem"
-#: The certificate that a gateway makes for itself at its first start is good for so many days.
+#: Validity of the self-signed certificate that a gateway creates at its first start, days.
 FIRST_DAYS = 90
 #: Longest certificate with its chain and key, bytes.
 MOST = 64 * 1024
 HANDSHAKE_S = 5.0
-#: Connections under way at once.
+#: Maximum number of concurrent connections.
 MAX_CONNECTIONS = 256
 
 
 class CertificateRefused(ValueError):
-    """What is to be installed is no certificate with its key."""
+    """The upload is not a certificate with its matching key."""
 
 
 @dataclass(frozen=True)
 class Shown:
-    """What a page shows of a certificate."""
+    """The details of a certificate that a page shows."""
 
     fingerprint: str
     subject: str
@@ -56,7 +56,7 @@ class Shown:
 
 
 def make(names: list[str], days: int, start: datetime | None = None) -> bytes:
-    """Return a new certificate, signed by itself, and its key, PEM."""
+    """Return a new self-signed certificate and its key, as PEM."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, names[0][:64])])
     start = start or datetime.now(UTC) - timedelta(minutes=5)
@@ -85,9 +85,9 @@ def _name(text: str) -> x509.GeneralName:
 
 
 def install(state: Path, content: bytes) -> Shown:
-    """Keep a certificate and its key for the next start.
+    """Store a certificate and its key for the next start.
 
-    :raises CertificateRefused: they are none, or do not belong together.
+    :raises CertificateRefused: they are invalid, or do not belong together.
     """
     if len(content) > MOST:
         raise CertificateRefused("This is too long for a certificate and its key.")
@@ -111,7 +111,7 @@ def install(state: Path, content: bytes) -> Shown:
 
 
 def context(path: Path) -> ssl.SSLContext:
-    """Return what TLS needs of a file.
+    """Return the TLS context for a file with certificate and key.
 
     :raises ssl.SSLError: certificate and key do not belong together.
     """
@@ -121,7 +121,7 @@ def context(path: Path) -> ssl.SSLContext:
 
 
 def shown(state: Path, name: str) -> Shown | None:
-    """Return what is in one of the files, None if it cannot be read."""
+    """Return the details of a certificate file; None if it cannot be read."""
     try:
         return _shown((state / name).read_bytes())
     except (OSError, ValueError):
@@ -143,7 +143,7 @@ def _shown(content: bytes) -> Shown:
 
 
 class Terminator:
-    """Ends TLS and hands each connection on to the web app."""
+    """Terminates TLS, and forwards each connection to the web app."""
 
     def __init__(self, web_port: int) -> None:
         self._web_port = web_port
@@ -167,7 +167,7 @@ class Terminator:
         try:
             web, to_web = await asyncio.open_connection("127.0.0.1", self._web_port)
             await asyncio.gather(_pass_on(client, to_web), _pass_on(web, to_client))
-        except OSError:  # the web app is not there: so is no answer
+        except OSError:  # the web app is down, so the client gets no answer
             to_client.close()
         finally:
             self._open -= 1
@@ -184,7 +184,8 @@ async def _pass_on(source: asyncio.StreamReader, target: asyncio.StreamWriter) -
 
 def main() -> None:
     state = Path(os.environ.get("FIRMWARE_STATE_DIR", "firmware-state"))
-    state.mkdir(parents=True, exist_ok=True)  # whoever starts first makes it; the network daemon reads there, too
+    # The first process to start creates the directory; the network daemon reads it too.
+    state.mkdir(parents=True, exist_ok=True)
     os.umask(0o077)
     installed = state / INSTALLED
     if not installed.exists():

@@ -19,7 +19,7 @@ from .portal.site import Site
 
 APP = "sample_app.firmware:create_app"
 
-#: The network daemon's user; like the agent's and the web app's, one that no Debian machine has.
+#: The network daemon's user id. Like those of the agent and the web app, it is unused on Debian.
 NETWORK_UID = 61003
 
 
@@ -47,7 +47,7 @@ class Machines:
     def __init__(self, lab: Lab, portal: bool = False) -> None:
         self.lab = lab
         self.internet = Internet(lab) if portal else None
-        #: Who surfs, after :meth:`check_in`.
+        #: The simulated hotel guest, after :meth:`check_in`.
         self.guest: Guest | None = None
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
         for gateway in lab.gateways:
@@ -88,7 +88,7 @@ class Machines:
         return guest
 
     def power_on(self, gateway: Gateway) -> float:
-        """Boot a gateway that was off; return when its cables had power, monotonic seconds."""
+        """Boot a gateway that was off, and return the monotonic time at which its links came up."""
         at = self.lab.faults.power_on(gateway)
         self._start_daemon(gateway)
         return at

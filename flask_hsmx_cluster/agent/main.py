@@ -57,7 +57,7 @@ WATCHDOG_INTERVAL_S = 1.0
 RETRY_INTERVAL_S = 10.0
 #: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
 EXIT_FAILED = 70
-#: A thread that waits for the interpreter must not wait long: the heartbeat is one of them.
+#: Switch threads often, so that the heartbeat thread never waits long for the interpreter lock.
 SWITCH_INTERVAL_S = 0.0005
 
 
@@ -75,7 +75,7 @@ class Shutdown:
         signal.set_wakeup_fd(self._written, warn_on_full_buffer=False)
 
     def set(self) -> None:
-        """End the waiting; to be called from any thread, and from handlers of signals."""
+        """Set the event. Safe to call from any thread and from signal handlers."""
         self._set = True
         with suppress(BlockingIOError):  # a full pipe wakes the reader anyway
             os.write(self._written, b"\0")
@@ -121,7 +121,7 @@ def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
 
 
 def run(config: AgentConfig, launch: Launch | None = None) -> None:
-    """Run the agent until SIGTERM or SIGINT, or until it is asked to restart, be it by SIGHUP."""
+    """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP."""
     try:
         store = open_store(config)
     except StoreError as error:
@@ -179,7 +179,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None
     if launch is not None and (launch.failure or launch.loader):
-        # As long as an upgrade gets: a machine that is still booting may be busy.
+        # Allow as much time as an upgrade gets, because a machine that is still booting may be busy.
         restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
         startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary))
 

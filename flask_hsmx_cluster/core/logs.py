@@ -34,9 +34,9 @@ ERROR_REPEAT_INTERVAL_S = 3600.0
 MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
-#: What ends a line, controls a terminal or reverses the direction of text.
+#: Characters that end a line, control a terminal or reverse the direction of text.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-#: How the parts of a formatted traceback begin that Python has written. The others are exceptions' messages.
+#: Prefixes of the traceback parts that Python itself writes. The other parts are exception messages.
 _TRACEBACK_PARTS = ("Traceback (most recent call last):", '  File "', "\n")
 _OURS = __package__ or "flask_hsmx_cluster"
 
@@ -57,9 +57,9 @@ def set_up(level: str | None = None) -> None:
 
 
 def plain_line(text: str) -> str:
-    """Return a text as one line, with control characters escaped and without the values that a database error quotes.
+    """Return a text as one line, with control characters escaped and row values of database errors removed.
 
-    Any text may hold a guest's input. A sentence that needs no change stays one.
+    Any text may hold a guest's input. A :class:`.Sentence` that needs no change keeps its translation key.
     """
     text = without_row_values(text)
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text) if _CONTROL.search(text) else text

@@ -12,13 +12,13 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 REDACTED = "[redacted]"
-#: A shorter secret is not searched for in free text: every word with these letters would be cut, and reveal it.
+#: Shorter secrets are not redacted in free text: they would be cut out of ordinary words, which reveals them.
 SHORTEST_SECRET = 4
 #: A part of a URL's path or query counts as a token from this length on.
 SHORTEST_TOKEN = 12
 _SECRET_WORDS = r"password|passwd|passphrase|secret|token|api[_-]?key"
 _SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
-#: Forms of secrets that the settings no longer hold, or never did, each with its replacement.
+#: Patterns of secrets that are not in the current settings, each with its replacement.
 _FORMS = (
     (re.compile(r"(://)[^\s/]*@"), rf"\1{REDACTED}@"),
     (re.compile(r"(https?://[^\s/?]+)[/?][^\s\"']+", re.IGNORECASE), rf"\1/{REDACTED}"),
@@ -83,7 +83,7 @@ def without(text: str, secrets: Collection[str]) -> str:
 
 
 def without_row_values(text: str) -> str:
-    """Return a text without the values that a database error in it quotes. A sentence that has none stays one."""
+    """Remove the row values that a database error quotes from a text. A text without any is returned unchanged."""
     cleaned = text
     for pattern, replacement in _ROW_VALUES:
         cleaned = pattern.sub(replacement, cleaned)
@@ -91,7 +91,7 @@ def without_row_values(text: str) -> str:
 
 
 def redacted_output(text: str, argv: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> str:
-    """Return what the firmware's code has printed or raised, without what looks secret or was given to it as such."""
+    """Return the output or error of the firmware's code, without known secrets and without text that looks secret."""
     given = [value for name, value in (environment or {}).items() if _VARIABLE.search(name)]
     given += (value for option, value in pairwise(argv) if _OPTION.fullmatch(option))
     given += (value.strip("\"'") for argument in argv for _, value in _ASSIGNMENT.findall(argument))

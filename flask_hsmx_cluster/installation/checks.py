@@ -88,7 +88,7 @@ class MachineReport:
         return any(step.failed for step in self.steps)
 
     def as_dict(self) -> MachineReportJson:
-        """Return the form of ``--json``: that of ``flask cluster preflight``."""
+        """Return the output of ``--json``, in the format of ``flask cluster preflight``."""
         return {
             "findings": [finding.as_dict() for step in self.steps for finding in step.findings],
             "checked": [
@@ -137,7 +137,7 @@ def check_machine() -> MachineReport:
 
 
 def _await_proofs() -> Status:
-    """Return the status once no proof is unknown. A new pair is still making its first observations."""
+    """Wait until no readiness check is unknown, and return the status. A new pair needs time for its first checks."""
     deadline = time.monotonic() + PROOFS_TIMEOUT_S
     while True:
         status = state().send(GetStatus())
@@ -200,7 +200,7 @@ def check_packages(_host: Machine) -> list[Finding]:
     """Check that the required Python packages are installed in supported versions."""
     try:
         requirements = importlib.metadata.requires("flask-hsmx-cluster") or []
-    except importlib.metadata.PackageNotFoundError:  # it is used from a checkout
+    except importlib.metadata.PackageNotFoundError:  # the package runs from a source checkout
         return []
     return [
         finding for requirement in requirements if ";" not in requirement for finding in _check_package(requirement)
@@ -234,7 +234,7 @@ def _parse_version(version: str) -> tuple[int, ...]:
 
 def check_agent(host: Machine) -> list[Finding]:
     """Check that the agent runs with the current unit and in the installed version."""
-    with_systemd = Path("/run/systemd/system").is_dir()  # otherwise the host starts the agent
+    with_systemd = Path("/run/systemd/system").is_dir()  # without systemd, the host starts the agent
     return [*(_check_unit(host) if with_systemd else ()), *_check_running_agent(host)]
 
 
@@ -331,7 +331,7 @@ def _find_process_without_group(uid: int, gid: int) -> str:
                 continue
             groups = {*map(int, fields["Groups"].split()), int(fields["Gid"].split()[1])}
         except (OSError, KeyError, ValueError, IndexError):
-            continue  # it has ended
+            continue  # the process has exited
         if gid not in groups:
             return f"{fields['Name'].strip()} (process {path.parent.name})"
     return ""
@@ -424,7 +424,7 @@ def _check_service_rights(host: Machine) -> Iterator[Finding]:
             INSTALL,
         )
         return
-    except PermissionError:  # only root may look there
+    except PermissionError:  # only root may read that path
         return
     if unlisted := [name for name in units if json.dumps(name) not in rule]:
         yield Finding("polkit", f"{machine.POLKIT} does not allow the agent to start {', '.join(unlisted)}.", INSTALL)

@@ -42,7 +42,7 @@ WITHOUT_APP = (
 APP_HANGS = "HSMX_APP_HANGS"
 TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
 MAX_CAUSE_LENGTH = 300
-#: Under this key of its ``extensions``, a substitute has the failure of the real app.
+#: The key in ``app.extensions`` under which a substitute app stores the real app's failure.
 _FAILURE_KEY = "hsmx_cluster.load_failure"
 _PACKAGE = Path(__file__).parents[1]
 _GUARD_REMEDY = (
@@ -115,7 +115,8 @@ def describe_failure(error: BaseException) -> Failure:
         and _PACKAGE not in path.parents
     ]
     place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
-    detail = _redacted_first_line(str(getattr(error, "orig", None) or error))  # SQLAlchemy's own text has the values
+    # SQLAlchemy's own message would quote row values.
+    detail = _redacted_first_line(str(getattr(error, "orig", None) or error))
     return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
 
 
@@ -138,7 +139,7 @@ def needs_app(args: Sequence[str]) -> bool:
 
 
 def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
-    """Return the app; None if it cannot be loaded. The command then runs in a substitute, or else gets the error."""
+    """Return the app; None if it cannot be loaded. The command then runs in a substitute app, or gets the error."""
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
@@ -160,7 +161,10 @@ def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
 
 @contextmanager
 def _time_limit(args: Sequence[str]) -> Iterator[None]:
-    """Become ``hsmx-cluster`` if the block takes too long. No exception would end a wait inside a database driver."""
+    """Exec ``hsmx-cluster`` if the block takes too long.
+
+    An exception could not interrupt a wait in a database driver.
+    """
     command = [*module_command("flask_hsmx_cluster.cli"), *args]
     timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
     timer.start()
@@ -184,7 +188,7 @@ def make_substitute(failure: Failure | None) -> Flask:
         app.config[ConfigVars.DATABASE_URL] = saved.agent.database_url
         app.config[ConfigVars.NODE_NAME] = saved.agent.node_name
     extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
-    if saved is not None:  # the support file looks there for secrets to remove
+    if saved is not None:  # the support file searches this configuration for secrets to redact
         app.config.update({f"ENVIRONMENT_{name}": value for name, value in saved.variables.items()})
     app.extensions[EXTENSION_KEY] = replace(app.extensions[EXTENSION_KEY], agent_config=partial(_require_saved, saved))
     app.extensions[_FAILURE_KEY] = failure

@@ -112,9 +112,9 @@ class Installer:
         self.renewed = False
 
     def install(self, site: unit.Site, pppoe: bool = False) -> None:
-        """Make the user, give the web app's users its group, write the unit, and start the agent.
+        """Create the user, add the web app's users to its group, write the unit, and start the agent.
 
-        A second run changes nothing; after an upgrade it brings the new unit.
+        A second run changes nothing. After an upgrade it installs the new unit.
 
         :raises ClusterError: a program failed. Earlier changes stay, and another run continues.
         """
@@ -122,7 +122,7 @@ class Installer:
         web = [self._find_web_user(uid) for uid in self._config.allowed_uids if uid]
         user = site.account("User")
         group = site.account("Group")
-        if user == USER:  # else it is the site's own
+        if user == USER:  # any other user is managed by the site
             self._make_user()
         for name in web if group else ():
             self.restart_web |= self._add_to_group(name, group)
@@ -135,7 +135,8 @@ class Installer:
         self._write(SYSCTL, _SYSCTL_TEXT)
         write_sysctl(NONLOCAL_BIND.relative_to("/proc/sys/net"), "1")
         text = unit.render(site)
-        if "StateDirectory" not in unit.read(text) and not Path(site.state_dir).is_dir():  # systemd does not make it
+        # Systemd will not create this directory.
+        if "StateDirectory" not in unit.read(text) and not Path(site.state_dir).is_dir():
             owner = ["-o", user or "root", *(["-g", group] if group else [])]
             self._run("install", "-d", "-m", "750", *owner, site.state_dir)
             self._record_change(site.state_dir, "made")
@@ -173,7 +174,7 @@ class Installer:
                 self._record_change(
                     str(path), "removed" + ("; still in effect until the next boot" if path == SYSCTL else "")
                 )
-        with contextlib.suppress(OSError):  # it is not there, or has settings of the site's own
+        with contextlib.suppress(OSError):  # the directory is missing, or holds the site's own settings
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
         if purge:
@@ -182,8 +183,8 @@ class Installer:
     def _require_standalone(self) -> None:
         """Refuse to purge a cluster member: without its node store it could not write shared tables."""
         from ..core.store.store import (
-            FILE_NAME,  # it takes a while to load
-            NodeStore,  # it takes a while to load
+            FILE_NAME,  # imported late, because it is slow to load
+            NodeStore,
         )
 
         path = self._config.state_dir / FILE_NAME
@@ -203,12 +204,12 @@ class Installer:
 
     def _purge(self) -> None:
         state_dir = Path(self._config.state_dir)
-        memory = (state_dir / MEMORY_LINK).resolve()  # the agent's user, who is less trusted, has written that link
+        memory = (state_dir / MEMORY_LINK).resolve()  # the less trusted agent user has written this link
         for directory in (memory, state_dir):
             if directory.is_dir() and (directory is state_dir or directory.parent == SHARED_MEMORY):
                 shutil.rmtree(directory)
                 self._record_change(str(directory), "removed")
-        # An empty group goes with its user.
+        # Deleting a user also deletes its group if that is empty.
         for kind, find in (("user", _find_user), ("group", _find_group)):
             if find(USER):
                 self._run(f"{kind}del", USER)
@@ -227,7 +228,7 @@ class Installer:
             ) from None
 
     def _make_user(self) -> None:
-        # sshd runs the command that serves files by this user's shell, and looks for its keys in its home.
+        # sshd runs the file-serving command with this user's shell, and reads the keys from this user's home.
         shell = "/bin/sh" if self._config.files.trees else "/usr/sbin/nologin"
         home = str(self._config.state_dir)
         account = _find_user(USER)
@@ -239,7 +240,7 @@ class Installer:
         if not self._config.files.trees:
             return
         if account.pw_dir != home:
-            if self._is_running():  # usermod refuses it for a user that has processes
+            if self._is_running():  # usermod cannot change the home of a user with running processes
                 raise RequestRefused(
                     f"The home directory of the agent's user must change to {home}, which is "
                     "impossible while the agent is running.",

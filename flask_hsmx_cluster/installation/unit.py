@@ -70,7 +70,8 @@ def render(site: Site, shipped: str | None = None) -> str:
         "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
-    granted = former.get("AmbientCapabilities", [])  # a hand-written unit may have no bounds, and needs them in ours
+    # A hand-written unit may have no capability bounds; ours must allow what it grants.
+    granted = former.get("AmbientCapabilities", [])
     for key in _RIGHTS:
         rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
         values[key] = [" ".join(dict.fromkeys(right for right in rights if right.startswith("CAP_")))]
@@ -111,7 +112,7 @@ def _escape(text: str) -> str:
 
 
 def _quote(word: str) -> str:
-    """Return a word of a command or a list, as systemd reads it."""
+    """Quote one word of a command or a list for systemd."""
     word = _escape(word).replace("\\", "\\\\")
     return word if re.fullmatch(r"[\w%+,./:=@\\-]+", word) else '"' + word.replace('"', '\\"') + '"'
 
@@ -151,7 +152,7 @@ def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[st
         wanted = " ".join(values)
         if _NOT_COMPARED.fullmatch(key):
             continue
-        if key == "AmbientCapabilities":  # it may have more
+        if key == "AmbientCapabilities":  # the installed unit may grant more capabilities
             missing = not set(wanted.upper().split()) <= set(present.upper().split())
         else:
             missing = present_settings.get(key, [])[-1:] != values[-1:]

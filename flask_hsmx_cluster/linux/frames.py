@@ -66,7 +66,7 @@ def _ipv6_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes
 
 def main() -> None:
     logs.set_up()
-    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # its warnings about routes are irrelevant here
+    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # scapy's warnings about routes are irrelevant here
     for line in sys.stdin:
         try:
             built: list[list[str]] | str = [[frame.hex() for frame in _build(*request)] for request in json.loads(line)]

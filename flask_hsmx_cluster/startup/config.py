@@ -66,7 +66,7 @@ def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -
 
 
 def take_next(state_dir: Path) -> AppConfig | None:
-    """Return the configuration that the previous agent left. It serves for one start."""
+    """Return the configuration that the previous agent left for this one. It is valid for one start only."""
     config = read_saved(state_dir, NEXT)
     try:
         (state_dir / NEXT).unlink()

@@ -24,9 +24,9 @@ REPORT_FD = "HSMX_AGENT_REPORT_FD"
 #: How long the agent's start, and a command that needs no app, wait for the app, s. A restart has 15 s in all.
 APP_TIMEOUT_S = 8.0
 POLL_INTERVAL_S = 0.005
-#: A later attempt must not inherit the agent's priority.
+#: Niceness of a later loader, which must not inherit the agent's priority.
 NICENESS = 10
-#: The job of an agent that started without the app, and its results while more is to come.
+#: The name of the job that retries loading the app, and its interim results.
 JOB = "load the app"
 LOADING = "the app is loading"
 RESTARTING = "the agent restarts with the app's configuration"
@@ -54,7 +54,7 @@ class Failure:
 
 @dataclass(frozen=True)
 class Report(JsonConfig):
-    """A loader's result: one of the two fields."""
+    """The result of loading the app: a configuration or a failure."""
 
     config: AppConfig | None = None
     failure: Failure | None = None
@@ -82,7 +82,7 @@ class Loader:
 
     @classmethod
     def fork(cls, load: Callable[[], Report]) -> Loader:
-        """Start one from ``flask cluster agent``. That saves a second start of Python."""
+        """Fork a loader from ``flask cluster agent``, which saves a second start of Python."""
         descriptor = file_io.memory_file("hsmx-cluster-report", inherited=True)
         if pid := os.fork():
             return cls(pid, descriptor)
@@ -94,12 +94,12 @@ class Loader:
 
     @classmethod
     def spawn(cls, launch: Launch) -> Loader:
-        """Start one from the agent.
+        """Start a loader process from the agent.
 
         :raises OSError: it cannot be started.
         """
         descriptor = file_io.memory_file("hsmx-cluster-report")
-        inherited = descriptor + 1  # only a copy under another number stays open across exec
+        inherited = descriptor + 1  # only a duplicate of the descriptor stays open across exec
         try:
             pid = os.posix_spawn(
                 launch.command[0],
@@ -116,7 +116,7 @@ class Loader:
         return cls(pid, descriptor)
 
     def poll(self) -> Report | None:
-        """Return its report, once; None while it runs."""
+        """Return the loader's report, once; None while the loader runs."""
         ended, status = os.waitpid(self.pid, os.WNOHANG)
         if not ended:
             return None
@@ -128,14 +128,14 @@ class Loader:
                 return Report(failure=Failure(f"its process ended with status {os.waitstatus_to_exitcode(status)}"))
 
     def wait(self, timeout_s: float) -> Report | None:
-        """Return its report; None if it still runs after that time."""
+        """Wait for the loader's report; None after the timeout."""
         deadline = boot_time_s() + timeout_s
         while (report := self.poll()) is None and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
         return report
 
     def kill(self) -> None:
-        """End it and its children. :meth:`poll` then reaps it."""
+        """Kill the loader and its children. :meth:`poll` then reaps it."""
         with suppress(ProcessLookupError):
             os.killpg(self.pid, signal.SIGKILL)
 
@@ -167,5 +167,5 @@ class Launch(JsonConfig):
             return cls.from_json(file.read())
 
     def repeat(self) -> NoReturn:
-        """Replace this process by the same command."""
+        """Re-execute ``flask cluster agent`` in place of this process."""
         os.execve(self.command[0], self.command, self.environment)

@@ -16,7 +16,7 @@ from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 
 POLL_INTERVAL_S = 1.0
-#: The pause after a failed attempt doubles between these, s.
+#: The retry interval doubles from the minimum to the maximum, s.
 MIN_RETRY_INTERVAL_S = 2.0
 MAX_RETRY_INTERVAL_S = 30.0
 #: A loader is killed after this time, s. It doubles each time, because the app may be running a long migration.
@@ -27,7 +27,7 @@ DONE_INTERVAL_S = 86400.0
 
 
 class StartupManager(Manager):
-    """Exists only in an agent that started without the app.
+    """Retries loading the host's app, in an agent that had to start without it.
 
     :param running: the configuration that this agent has.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
@@ -106,7 +106,7 @@ class StartupManager(Manager):
             return
         summary = self._get_summary()
         if summary["node"]["role"] == "active" and summary["peer"] and summary["peer"]["role"] == "unknown":
-            # The addresses would last only one ordinary lease.
+            # A restart now would keep the addresses for only one ordinary lease.
             raise PeerUnavailable(Sentence("The other gateway is unreachable."))
         self._restart()
         self._restarting = True
@@ -143,7 +143,7 @@ class StartupManager(Manager):
 
 
 def _not_loaded_alarm(failure: Failure | None) -> Alarm:
-    """Return the alarm for a failure; with None, for an app that is slow or hangs."""
+    """Return the alarm for an app that failed to load. A failure of None means that the app is slow or hangs."""
     if failure is None:
         return Alarm(
             "app_not_loaded",

@@ -17,7 +17,7 @@ from . import tour
 from .forward import Forwarder, Target, free_ports
 from .lab_page import LabPage
 
-#: Ports are looked for from here, four in a row.
+#: The search for four consecutive free ports starts here.
 FIRST_PORT = 8080
 
 

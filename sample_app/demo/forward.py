@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from ..lab import LabError, Namespace
 
-#: Connections under way at once, over all forwarded ports.
+#: Maximum number of concurrent connections over all forwarded ports.
 MAX_CONNECTIONS = 128
 #: How long a gateway may take to accept a connection, s; and to acknowledge what was sent, ms.
 CONNECT_S = 2.0
@@ -110,7 +110,7 @@ class Forwarder:
             with contextlib.closing(far_writer):
                 await asyncio.gather(_copy(reader, far_writer), _copy(far_reader, writer))
         except OSError:
-            pass  # One side is gone; closing the other says so.
+            pass  # One side has disconnected, so close the other side too.
         finally:
             self._open -= 1
             writer.close()
@@ -128,7 +128,8 @@ class Forwarder:
 
     @staticmethod
     async def _apologise(target: Target, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # What the browser asked is read first: else closing would be a reset, and it would show its own error.
+        # Read the request first. Otherwise closing would reset the connection, and the browser would show its own
+        # error.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(reader.read(65536), 1)
         writer.write(_SORRY.format(what=target.what).encode())
@@ -142,7 +143,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
             await writer.drain()
     except TimeoutError:
         pass
-    # The other direction may go on: a client may have said all and still wait for the answer.
+    # The other direction stays open: a client may have sent everything and still wait for the answer.
     if writer.can_write_eof():
         writer.write_eof()
 

@@ -22,7 +22,7 @@ UNLIMITED_MBIT = 12
 
 @dataclass(frozen=True)
 class Stay:
-    """How the guest is after a step: how often the portal came again, the speed of a download, the time accounted."""
+    """The guest's state after a step: repeated portal redirects, download speed, and accounted time."""
 
     logins_lost: int
     mbit: float
@@ -30,7 +30,7 @@ class Stay:
 
     @classmethod
     def of(cls, guest: Guest) -> Stay:
-        """Look at the guest.
+        """Measure the guest's state.
 
         :raises LabError: login, limit or accounting did not go on.
         """
@@ -45,7 +45,7 @@ class Stay:
 
 @dataclass(frozen=True)
 class Step:
-    """What came of a step.
+    """The result of one step of the demo tour.
 
     :param step: what was done.
     :param held: whether roles, addresses, data and the guest ended up as expected.
@@ -62,7 +62,7 @@ class Step:
 
 
 class Tour:
-    """One tour of a lab whose gateways run."""
+    """A scripted demonstration of failovers in a running lab."""
 
     def __init__(self, lab: Lab, machines: Machines) -> None:
         self.lab = lab
@@ -70,7 +70,7 @@ class Tour:
         self.steps: list[Step] = []
 
     def run(self, say: Callable[[str], None]) -> list[Step]:
-        """Do every step; after one that failed the rest is left out."""
+        """Run the steps in order, and stop at the first failure."""
         a = self.lab.a
         b = self.lab.b
         faults = self.lab.faults
@@ -121,7 +121,7 @@ class Tour:
                 time.sleep(WATCH_S)
                 self._expect(active, both)
             until = time.monotonic()
-            pinger.wait_for_reply(until)  # only then has the gap that the client saw come to its end
+            pinger.wait_for_reply(until)  # the client's outage ends only with this reply
             outage = pinger.outage_ms(at, within_s=until - at)
             if not self._valid(voucher, active):
                 raise LabError(f"voucher {voucher}, sold a moment before, is not valid on {active.node_name}")
@@ -175,7 +175,7 @@ class Tour:
 
 
 def run(as_json: bool) -> int:
-    """Run the tour in a lab of its own, print what came of it, and return the exit status."""
+    """Run the tour in a new lab, print the results, and return the exit status."""
 
     def say(text: str) -> None:
         print(f"  ... {text}", file=sys.stderr, flush=True)

@@ -36,7 +36,7 @@ def current_user() -> User | None:
 
 
 def permits(action: str) -> bool:
-    """Tell whether the present user may do an action, ``view`` or ``administer``. This is what the extension asks."""
+    """Return whether the current user may ``view`` or ``administer``. The extension calls this."""
     user = current_user()
     return user is not None and (user.administers or action == "view")
 

@@ -47,7 +47,7 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
     db.init_app(app)
     app.register_blueprint(blueprint)
     if app.config["FIRMWARE_PORTAL"]:
-        from . import captive  # it brings a table along
+        from . import captive  # importing the module registers its table
 
         captive.init_app(app)
     if app.config["FIRMWARE_SERVICES"]:
@@ -87,7 +87,7 @@ def prepare(app: Flask) -> None:
     """Make the state directory, the secret key, the tables and the demo data, unless they are there."""
     state: Path = app.config["FIRMWARE_STATE_DIR"]
     state.mkdir(parents=True, exist_ok=True)
-    # Workers start together: one fills, the others wait.
+    # Workers start together. One creates the data while the others wait.
     with open(state / "prepare.lock", "w") as lock, app.app_context():
         fcntl.flock(lock, fcntl.LOCK_EX)
         app.secret_key = app.secret_key or _secret_key(state / "secret-key")
@@ -101,7 +101,7 @@ def prepare(app: Flask) -> None:
 
 
 def _count_on_from_demo_rows() -> None:
-    """The demo rows bring their numbers along; PostgreSQL's sequences do not know of them."""
+    """Advance PostgreSQL's sequences past the ids of the demo rows."""
     if db.engine.dialect.name != "postgresql":
         return
     for table in Base.metadata.sorted_tables:
@@ -134,7 +134,7 @@ def _for_every_page() -> dict[str, Any]:
 
 
 def _day(value: datetime) -> str:
-    """Return a date as this gateway's language settings want it."""
+    """Format a date according to this gateway's language settings."""
     if "date_format" not in g:
         row = db.session.get(Language, 1)
         g.date_format = row.date_format if row else ""

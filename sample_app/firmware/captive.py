@@ -24,7 +24,7 @@ _SO_ORIGINAL_DST = 80
 
 
 class Login(Base):
-    """A device's time on the internet: all that a gateway needs to let it pass, limit it and account for it."""
+    """A device's internet session, with all that a gateway needs for access, rate limit and accounting."""
 
     __tablename__ = "guest_login"
     __table_args__ = SHARED
@@ -50,7 +50,7 @@ def init_app(app: Flask) -> None:
 
 @blueprint.before_app_request
 def _capture() -> ResponseReturnValue | None:
-    """Send to the portal whoever wanted another server: the kernel has brought the request here."""
+    """Redirect to the portal a request for another server that the kernel has diverted here."""
     with contextlib.suppress(KeyError, OSError):
         line = request.environ["gunicorn.socket"]
         if socket.inet_ntoa(line.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16)[4:8]) != line.getsockname()[0]:
@@ -76,7 +76,7 @@ def welcome() -> ResponseReturnValue:
 
 
 def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
-    """Return why a device may not log in; empty if it is logged in now, on both gateways."""
+    """Log a device in on both gateways. Return why that was refused; empty on success."""
     if not mac:
         return "Your device is not in the guests' network. Connect to the hotel's Wi-Fi."
     code = "-".join(re.findall(".{1,4}", re.sub("[^A-Z0-9]", "", typed.upper())))

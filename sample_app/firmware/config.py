@@ -59,14 +59,14 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
         "FIRMWARE_SERVICES": bool(environ.get("FIRMWARE_SERVICES")),
         "SECRET_KEY": environ.get("FIRMWARE_SECRET_KEY"),
         "SQLALCHEMY_DATABASE_URI": environ.get("SQLALCHEMY_DATABASE_URI", f"sqlite:///{state / 'firmware.sqlite'}"),
-        # Connections that a restart of PostgreSQL, or a change of role, has ended are replaced unnoticed.
+        # Replace pooled connections that a PostgreSQL restart or a role change has closed.
         "SQLALCHEMY_ENGINE_OPTIONS": {"pool_pre_ping": True},
         "HSMX_CLUSTER_NODE_NAME": name,
         "HSMX_CLUSTER_FIRMWARE_VERSION": version,
         "HSMX_CLUSTER_NETWORK_SETTINGS_URL": "/network/settings",
         "HSMX_CLUSTER_FIREWALL_URL": "/system/firewall",
         "HSMX_CLUSTER_BASE_TEMPLATE": "firmware/base.html",
-        "HSMX_CLUSTER_OWN_ADDRESSES": "host",  # the network daemon sets them
+        "HSMX_CLUSTER_OWN_ADDRESSES": "host",  # the network daemon sets the own addresses
         "HSMX_CLUSTER_STATE_DIR": "/var/lib/hsmx-cluster",
         "SESSION_COOKIE_NAME": _cookie_name(name, shared=bool(environ.get("FIRMWARE_SECRET_KEY"))),
         "SESSION_COOKIE_SAMESITE": "Lax",
@@ -81,8 +81,8 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
 
 
 def _cookie_name(gateway: str, shared: bool) -> str:
-    """Return the name of the session's cookie: one for both gateways only if both can read it.
+    """Return the session cookie's name, which both gateways share only if both can read the cookie.
 
-    One browser looks at both gateways, often through ports of one host; cookies know no ports.
+    A browser often reaches both gateways through ports of one host, and cookies do not distinguish ports.
     """
     return "firmware" if shared else "firmware_" + "".join(c if c.isalnum() else "_" for c in gateway.lower())

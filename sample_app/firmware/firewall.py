@@ -31,7 +31,7 @@ MAX_RULES = 100
 BEFORE = "5.2.02"
 SINCE = "5.2.03"
 VERSIONS = {"before": BEFORE, "since": SINCE}
-#: What guests use on this gateway, too.
+#: Ports that guests also use on this gateway.
 _GUESTS_PORTS = {80}
 _VERDICTS = {"allow": "accept", "refuse": "drop"}
 _NOTES = {"settings": "settings and pairing"}
@@ -71,13 +71,13 @@ def _row(rule: Rule) -> FirewallRule:
 
 
 def missing(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> list[FirewallRule]:
-    """Return what is not among the present rules yet."""
+    """Return the wanted rules that are not among the present rules."""
     existing = {(rule.action, rule.protocol, rule.port, rule.source) for rule in present}
     return [rule for rule in wanted if (rule.action, rule.protocol, rule.port, rule.source) not in existing]
 
 
 def as_stated(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
-    """Return the rules that let somebody in as the cluster extension takes them."""
+    """Return the allow rules in the format that the cluster extension expects."""
     return [
         {
             "protocol": row.protocol,
@@ -98,7 +98,7 @@ def too_open(row: FirewallRule) -> bool:
     return any(check(allowed, known, []))
 
 
-# The file
+# The rules file
 
 
 def save(state: Path, rows: Iterable[FirewallRule]) -> None:

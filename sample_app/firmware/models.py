@@ -30,7 +30,7 @@ db = SQLAlchemy(model_class=Base)
 
 
 class AccessPoint(Base):
-    """A radio somewhere in the hotel."""
+    """A Wi-Fi access point in the hotel."""
 
     __tablename__ = "access_point"
     __table_args__ = SHARED
@@ -67,7 +67,7 @@ class Guest(Base):
 
 
 class Voucher(Base):
-    """A code that opens the internet for a while."""
+    """A code that grants internet access for a limited time."""
 
     __tablename__ = "voucher"
     __table_args__ = SHARED
@@ -125,7 +125,7 @@ class Charge(Base):
 
 
 class Account(Base):
-    """Somebody who logs in by name: staff, conference, long stay."""
+    """A user who logs in by name: staff, a conference or a long-stay guest."""
 
     __tablename__ = "account"
     __table_args__ = SHARED
@@ -151,7 +151,7 @@ class AccountDevice(Base):
 
 
 class Accounting(Base):
-    """A RADIUS accounting record. Thousands an hour, and none is missed if the last ones come late."""
+    """A RADIUS accounting record. There are thousands an hour, and the newest ones may be replicated late."""
 
     __tablename__ = "accounting"
     __table_args__ = (UniqueConstraint("session", "interim"), {"info": {"cluster": "bulk"}})
@@ -189,7 +189,7 @@ class PPPoEConnection(Base):
 
 
 class PortAddress(Base):
-    """By which addresses the hotel's other systems know the two gateways: this one, and the other one."""
+    """The addresses by which the hotel's other systems reach this gateway and its peer."""
 
     __tablename__ = "port_address"
     __table_args__ = {"info": {"cluster": Shared(mirrored=(("own", "other"),))}}
@@ -277,7 +277,7 @@ class BackupSettings(Base):
 
 
 class Backup(Base):
-    """A backup that lies in the state directory."""
+    """A backup file in the state directory."""
 
     __tablename__ = "backup"
 

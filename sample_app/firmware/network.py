@@ -29,16 +29,16 @@ STATED_FILE = "own-addresses.json"
 MAX_FILE = 64 * 1024
 MAX_PORTS = 32
 MAX_ADDRESSES = 8
-#: Kinds of Ethernet devices that no cable goes into, the agent's own macvlan ports among them.
+#: Kinds of virtual Ethernet devices, including the agent's macvlan ports.
 _NO_PORTS = {"macvlan", "ifb", "dummy", "tun"}
-#: What the kernel calls a lifetime without an end.
+#: The kernel's value for an infinite address lifetime.
 FOREVER = 2**32 - 1
 
 Interface = IPv4Interface | IPv6Interface
 
 
 class NetworkSettingsError(Exception):
-    """Network settings that cannot be right.
+    """The network settings are invalid.
 
     :param port: the port that is concerned, or empty.
     :param message: what is wrong and what to do about it.
@@ -76,7 +76,7 @@ class Settings:
 
 @dataclass(frozen=True)
 class Stated:
-    """What the cluster settings say of this gateway's own addresses.
+    """This gateway's own addresses as the cluster settings request them.
 
     :param in_cluster: False once this gateway has left.
     """
@@ -87,7 +87,7 @@ class Stated:
 
 @dataclass(frozen=True)
 class Result:
-    """What the daemon made of the settings of a revision.
+    """The daemon's result of applying one revision of the settings.
 
     :param managed: every (port, address) that the daemon has ever set; it removes no other.
     """
@@ -97,7 +97,7 @@ class Result:
     managed: tuple[tuple[str, str], ...] = field(default=())
 
 
-# The ports as they are
+# Reading the ports
 
 
 def read_ports() -> list[Port]:
@@ -197,7 +197,7 @@ def _refuse_clash(port: str, address: Interface, other_port: str, other: Interfa
         )
 
 
-# The two files
+# The settings file and the result file
 
 
 def load_settings(state: Path) -> Settings | None:
@@ -217,7 +217,7 @@ def load_settings(state: Path) -> Settings | None:
 
 
 def load_requested(path: Path) -> Stated:
-    """Return what the cluster settings state; nothing where the agent has written nothing that can be read."""
+    """Return the addresses that the cluster settings request; empty if the agent's file is missing or unreadable."""
     try:
         data = _load(path)
         if data is None:
@@ -259,9 +259,9 @@ def load_result(path: Path) -> Result | None:
 
 
 def write_whole(path: Path, data: Mapping[str, Any]) -> None:
-    """Write a file so that a reader sees the old one or the new one, whatever happens."""
+    """Write a file atomically."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    # O_EXCL: the directory may belong to somebody with fewer rights, who must not choose what is written to.
+    # O_EXCL: a less privileged owner of the directory must not be able to redirect the write.
     handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o644)
     try:
         with os.fdopen(handle, "w") as file:

@@ -24,7 +24,7 @@ from . import network
 from .config import from_environment
 from .firewall import Enforcer, result_file
 
-#: How often the settings file is looked at, s.
+#: Polling interval of the settings file, s.
 PERIOD_S = 0.2
 #: How many (port, address) pairs are remembered as ours.
 MAX_MANAGED = 256
@@ -48,7 +48,7 @@ def plan(
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:
-    """Return what tells one version of a file from another; the time of writing comes first."""
+    """Return a value that identifies the version of a file, with the modification time first."""
     try:
         stat = os.stat(path, follow_symlinks=False)
     except OSError:
@@ -77,7 +77,7 @@ class Daemon:
         self._seen: list[tuple[int, int, int] | None] = [None, None]
         known = network.load_result(result)
         self.revision = known.revision if known else 0
-        # At the very first start the permanent addresses that are there are the firmware's: the factory settings.
+        # At the first start, the existing permanent addresses count as the factory settings.
         factory = [] if known else [(port.name, item) for port in network.read_ports() for item in port.own]
         self.managed: list[Address] = list(known.managed) if known else factory
 
@@ -100,14 +100,14 @@ class Daemon:
         return True
 
     def _ports(self, settings: network.Settings | None) -> dict[str, tuple[str, ...]] | None:
-        """Return the addresses of all ports, of the two statements; None if there is none."""
+        """Return the addresses of all ports, merged from the firmware's and the cluster's settings; None without either."""
         saved, written = self._seen
         requested = network.load_requested(self.stated)
         counts = written is not None and (requested.in_cluster or saved is None or written[0] > saved[0])
         first = requested.ports if counts else {}
         if settings is None and not first:
             return None
-        # Where nobody has saved network settings, each other port keeps what it has.
+        # Without saved network settings, the other ports keep their addresses.
         others = settings.ports if settings else {port.name: port.own for port in network.read_ports()}
         return {**others, **first}
 
@@ -121,7 +121,7 @@ class Daemon:
         add, remove = plan(wanted, present, self.managed)
         self.managed = [*dict.fromkeys([*self.managed, *wanted])][-MAX_MANAGED:]
         with IPRoute() as kernel:
-            # New ones first, so that a port is never without an address and keeps its routes.
+            # Add before removing, so that a port always has an address and keeps its routes.
             for port, address in add:
                 errors += self._change(kernel, "add", port, address)
             for port, address in remove:

@@ -9,7 +9,7 @@ from typing import Any
 
 _STAND_IN = ["/bin/sleep", "infinity"]
 
-#: RADIUS is there before the first guest can ask; DHCP needs its address.
+#: RADIUS starts before the first guest can log in. DHCP needs the shared address.
 SERVICES: list[dict[str, Any]] = [
     {"name": "RADIUS", "run": _STAND_IN, "when": "before"},
     {"name": "DHCP", "run": _STAND_IN},

@@ -16,14 +16,14 @@ from .namespace import Namespace, run
 if TYPE_CHECKING:
     from .topology import Lab
 
-#: What is called in place of pppd on a kernel without PPP, at either end.
+#: The program that replaces pppd at either end, on a kernel without PPP.
 PPPD_STAND_IN = Path(__file__).with_name("pppd_stand_in.py")
 ADDRESS = "10.60.0.1"
 FIRST_CLIENT = "10.60.0.10"
 
 
 class Concentrator:
-    """An access concentrator. It speaks the real discovery; the far end of each session is a ``pppd`` of this kernel.
+    """A PPPoE access concentrator with real discovery. The far end of each session is a ``pppd`` on this kernel.
 
     :param users: passwords by user name.
     :param lan: the switch's network to which its port ``wan0`` is connected.
@@ -53,7 +53,7 @@ class Concentrator:
         self.serve()
 
     def mac(self) -> str:
-        """Return the MAC of its port."""
+        """Return the MAC of the concentrator's port."""
         return self.namespace.run("cat", "/sys/class/net/wan0/address").strip()
 
     def set_users(self, users: Mapping[str, str]) -> None:
@@ -65,7 +65,7 @@ class Concentrator:
         self._secrets.chmod(0o600)
 
     def serve(self) -> None:
-        """Start the concentrator's program; only there, its pppd is covered by the stand-in, or knows the users."""
+        """Start the concentrator's program, with a private view in which pppd is the stand-in or knows the users."""
         options = self._directory / "options"
         options.write_text("require-pap\nlcp-echo-interval 1\nlcp-echo-failure 3\n")
         server = ["pppoe-server", "-F", "-I", "wan0", "-C", self.name, "-L", ADDRESS, "-R", FIRST_CLIENT]
@@ -91,7 +91,7 @@ class Concentrator:
 
     @contextlib.contextmanager
     def running(self) -> Iterator[Concentrator]:
-        """Run it for a while."""
+        """Run the concentrator for the length of a ``with`` block."""
         self.start()
         try:
             yield self

@@ -15,13 +15,13 @@ from .namespace import TIMEOUT_S
 from .topology import Lab
 
 _PORT = 8443
-#: Between two messages of one end, s.
+#: Interval between the messages of one end, s.
 _INTERVAL_S = 0.005
 _MESSAGE = b"still here\n"
 
 
 class Conversation:
-    """Between the lab's client and the host outside, through the gateways' address translation; a context manager.
+    """A connection between the lab's client and the outside host through the gateways' NAT; a context manager.
 
     :param silent: nobody sends before :meth:`speak_from_outside`.
     """
@@ -35,7 +35,7 @@ class Conversation:
         self._ended = threading.Event()
         self._threads: list[threading.Thread] = []
         self._sockets: list[socket.socket] = []
-        #: When something came, monotonic seconds: to the client, and to the host outside.
+        #: Arrival times of messages at the client and at the outside host, monotonic seconds.
         self.heard: tuple[list[float], list[float]] = ([], [])
         #: Why an end was closed, if it was.
         self.broken = ""
@@ -73,12 +73,12 @@ class Conversation:
             end.close()
 
     def speak_from_outside(self) -> None:
-        """Let the host outside speak first, and the client once it has heard something."""
+        """Let the outside host send first. The client starts sending once it has received data."""
         _, outside = self._may_speak
         outside.set()
 
     def survived(self, at: float, timeout_s: float = TIMEOUT_S) -> bool:
-        """Wait until both ends have heard something after a time; False: the connection broke, or nothing came."""
+        """Wait until both ends have received data after a time; False if the connection broke or nothing arrived."""
         deadline = time.monotonic() + timeout_s
         while not self.broken and time.monotonic() < deadline:
             if all(times and times[-1] > at for times in self.heard):
@@ -87,7 +87,7 @@ class Conversation:
         return False
 
     def stall_ms(self, at: float, within_s: float) -> float:
-        """Return the longest time in which one end heard nothing, ms (see :func:`.measure.longest_gap_ms`)."""
+        """Return the longest time in which one end received nothing, ms (see :func:`.measure.longest_gap_ms`)."""
         return max(longest_gap_ms(list(times), at, at + within_s) for times in self.heard)
 
     def _send(self, end: socket.socket, may: threading.Event) -> None:
@@ -95,7 +95,7 @@ class Conversation:
             if not may.is_set():
                 continue
             try:
-                with contextlib.suppress(TimeoutError):  # what it could not send yet fills its queue
+                with contextlib.suppress(TimeoutError):  # unsent data has filled the send queue
                     end.send(_MESSAGE)
             except OSError as error:
                 self._break(error)

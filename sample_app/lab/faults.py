@@ -33,7 +33,7 @@ _FORWARDING = "3"
 
 
 class Faults:
-    """The faults of one lab; ends together with it."""
+    """Injects faults into one lab, and is closed together with the lab."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
@@ -51,16 +51,16 @@ class Faults:
         self._busy: list[subprocess.Popen[bytes]] = []
 
     def close(self) -> None:
-        """End what the faults have started."""
+        """Stop the processes that the faults have started."""
         self.end_busy()
         self._ports.close()
 
-    # Power
+    # Power faults
 
     def power_off(self, gateway: Gateway, tidy_after_s: float = 0.0) -> float:
-        """In one step no frame leaves or enters any port of the gateway; then everything in it ends.
+        """Cut all of a gateway's ports in one step, then kill its processes.
 
-        Through a switch the other gateway keeps its carrier; on a direct cable it loses it.
+        Through a switch the peer keeps its carrier. On a direct cable it loses the carrier.
 
         :param tidy_after_s: see :meth:`Gateway.die`.
         """
@@ -79,9 +79,7 @@ class Faults:
         return at
 
     def reboot(self, gateway: Gateway) -> float:
-        """Restart a machine as an operator does: its agent and its database are stopped, then all of it ends and all
-        starts again.
-        """
+        """Reboot a gateway cleanly: stop its agent and database, kill the rest, and start everything again."""
         if gateway.agent is not None:
             gateway.signal_agent(signal.SIGTERM)
         if gateway.postgres is not None and gateway.postgres.running():
@@ -89,10 +87,10 @@ class Faults:
         self.power_off(gateway)
         return self.power_on(gateway)
 
-    # The database
+    # Database faults
 
     def kill_postmaster(self, gateway: Gateway) -> float:
-        """SIGKILL the first process of the gateway's PostgreSQL; nobody starts it again."""
+        """SIGKILL the gateway's postmaster. Nothing restarts it."""
         at = time.monotonic()
         gateway.postgres_in_place().kill_postmaster()
         return at
@@ -113,10 +111,10 @@ class Faults:
         self._filler(gateway).unlink()
         return time.monotonic()
 
-    # The agent
+    # Agent faults
 
     def kill_agent(self, gateway: Gateway) -> float:
-        """SIGKILL the agent; the machine lives on."""
+        """SIGKILL the agent. The machine keeps running."""
         return self._signal(gateway, signal.SIGKILL)
 
     def stop_agent(self, gateway: Gateway) -> float:
@@ -131,7 +129,7 @@ class Faults:
         """SIGCONT the agent."""
         return self._signal(gateway, signal.SIGCONT)
 
-    # Cables
+    # Cable faults
 
     def pull(self, gateway: Gateway, cable: str) -> float:
         """Pull a cable (``lan``, ``sync``, ``backup``) out of the gateway: its carrier goes."""
@@ -145,7 +143,7 @@ class Faults:
         return self._apply()
 
     def cut(self, gateway: Gateway, cable: str, direction: Direction) -> float:
-        """Lose every frame that the gateway sends (``out``) or would receive (``in``); carriers stay."""
+        """Drop every frame that the gateway sends (``out``) or would receive (``in``). Carriers stay up."""
         self._check(cable)
         self._cut.add((gateway, cable, direction))
         return self._apply()
@@ -156,18 +154,18 @@ class Faults:
         return self._apply()
 
     def loss(self, percent: float) -> float:
-        """Lose this share of the frames that enter any cable, at random; 0 ends it."""
+        """Drop this share of the frames on every cable at random. 0 ends the loss."""
         self._loss_percent = percent
         return self._apply()
 
-    # The switch
+    # Switch faults
 
     def isolate(self, on: bool = True) -> float:
         """Port isolation on the LAN: the gateways reach everybody but each other."""
         for gateway in self._lab.gateways:
             at = time.monotonic()
             self._bridge_port(gateway, "isolated", "on" if on else "off")
-        return at  # The second one counts: only frames between two isolated ports are dropped.
+        return at  # The fault begins with the second port: only frames between two isolated ports are dropped.
 
     def wrong_vlan(self, gateway: Gateway, on: bool = True) -> float:
         """Move the gateway's LAN port to another network, or back; its carrier stays."""
@@ -182,7 +180,7 @@ class Faults:
         return at
 
     def ipv6(self, gateway: Gateway, on: bool) -> float:
-        """Turn IPv6 off on the gateway's LAN port, whose kernel takes no such address then, or on again."""
+        """Turn IPv6 off or on again on the gateway's LAN port. While it is off, the kernel refuses IPv6 addresses."""
         at = time.monotonic()
         gateway.namespace.sysctl({"net/ipv6/conf/lan0/disable_ipv6": int(not on)})
         if on:
@@ -190,7 +188,7 @@ class Faults:
             gateway.namespace.ip(*(f"addr replace {address} dev lan0 nodad" for address in own))
         return at
 
-    # The processors
+    # CPU load
 
     def busy(self, loops: int) -> float:
         """Start busy loops that compete with both gateways; they last until :meth:`end_busy`."""
@@ -209,13 +207,13 @@ class Faults:
 
     @contextlib.contextmanager
     def busy_for(self, loops: int) -> Iterator[float]:
-        """Busy loops for the length of a ``with`` block."""
+        """Run CPU-bound loops for the length of a ``with`` block."""
         try:
             yield self.busy(loops)
         finally:
             self.end_busy()
 
-    # How it is done
+    # Internals
 
     def _filler(self, gateway: Gateway) -> Path:
         return gateway.postgres_in_place().data / "filler"
@@ -283,10 +281,10 @@ class Faults:
 
 
 def _rules(ports: list[str]) -> str:
-    """Return the switch's packet rules: ingress at a port is what the machine sends, egress what it receives.
+    """Return the switch's nftables rules.
 
-    They are hooked in once for all, because hooking takes milliseconds and goes one by one; a fault only changes the
-    sets, of which the kernel switches all elements at once.
+    Ingress at a port is what the machine sends, egress what it receives. The chains are hooked once, because each hook
+    takes milliseconds. A fault only changes the sets, which the kernel updates atomically.
     """
     devices = ", ".join(ports)
     return f"""

@@ -47,7 +47,7 @@ def connect_uplink(lab: Lab, active: Gateway | None = None) -> None:
 
 
 def join(lab: Lab, newcomer: Gateway, code: str) -> None:
-    """Have a gateway join the cluster of the other one, with a pairing code of that one's."""
+    """Join a gateway to the other gateway's cluster, using a pairing code."""
     address = lab.other(newcomer).address("sync0").partition("/")[0]
     newcomer.cli("join", address, code, *ends(lab, newcomer))
 

@@ -47,12 +47,12 @@ class CommandFailed(LabError):
 
 
 def lose_memory(state: Path) -> None:
-    """Let the memory that outlives an agent, but not its machine, be gone."""
+    """Delete the shared memory that survives an agent's restart, but not a reboot."""
     shutil.rmtree((state / MEMORY_LINK).resolve(), ignore_errors=True)
 
 
 class Gateway:
-    """A gateway: its agent (two capabilities) and its web app (none) are processes of users of their own.
+    """A simulated gateway. Its agent (two capabilities) and its web app (none) run as separate users.
 
     :param name: ``a`` or ``b``.
     :param directory: where its state and its logs go.
@@ -60,7 +60,7 @@ class Gateway:
     :param addresses: its own addresses, by port.
     """
 
-    #: Where its web app listens.
+    #: The port of the gateway's web app.
     web_address = "0.0.0.0:80"
 
     def __init__(
@@ -72,15 +72,15 @@ class Gateway:
         self.state = directory / "state"
         self.app = app
         self.addresses = addresses
-        #: More environment for its processes, for example ``HSMX_CLUSTER_LOG_LEVEL``.
+        #: Additional environment of the gateway's processes, for example ``HSMX_CLUSTER_LOG_LEVEL``.
         self.environment: dict[str, str] = {}
-        #: What starts the programs of a user, by user id, for example ``("env", "NAME=value")``.
+        #: A command prefix for each user's programs, by user id, for example ``("env", "NAME=value")``.
         self.started_by: dict[int, tuple[str, ...]] = {}
         self.agent: subprocess.Popen[bytes] | None = None
         self.web: subprocess.Popen[bytes] | None = None
-        #: Its own PostgreSQL, if :meth:`add_postgres` gave it one.
+        #: The gateway's PostgreSQL server, after :meth:`add_postgres`.
         self.postgres: PostgresServer | None = None
-        #: Its own sshd, if :meth:`declare_files` gave it one.
+        #: The gateway's sshd, after :meth:`declare_files`.
         self.sshd: Sshd | None = None
         self.https: subprocess.Popen[bytes] | None = None
         self._gateway_address = self._packet_rules = ""
@@ -93,13 +93,13 @@ class Gateway:
         return f"gateway-{self.name}"
 
     def address(self, port: str) -> str:
-        """Return its own first address on a port, with prefix length."""
+        """Return the gateway's first own address on a port, with prefix length."""
         return self.addresses[port][0]
 
     # The machine
 
     def prepare(self, default_gateway: str, packet_rules: str = "") -> None:
-        """Make its files, and bring it up for the first time.
+        """Create the gateway's files, and boot it for the first time.
 
         :param default_gateway: empty: it has no default route of its own.
         :param packet_rules: of its firmware, for nft; empty: it has none, and its kernel tracks no connections.
@@ -120,7 +120,7 @@ class Gateway:
         self.boot()
 
     def add_postgres(self, settings: Mapping[str, str] | None = None, disk_mb: int | None = None) -> PostgresServer:
-        """Give it a PostgreSQL of its own, not started yet, on its addresses of the links.
+        """Add a PostgreSQL server on the gateway's link addresses, without starting it.
 
         :param settings: more lines of ``postgresql.conf``; none: as Debian's package leaves it, but for the addresses.
         :param disk_mb: see :class:`.postgres.PostgresServer`.
@@ -143,7 +143,7 @@ class Gateway:
         return self.postgres
 
     def install_postgres(self, disk_mb: int | None = None) -> None:
-        """Give it a PostgreSQL with the firmware's database, prepared as the documentation tells an operator.
+        """Add a PostgreSQL server with the firmware's database, prepared as the manual describes.
 
         :param disk_mb: see :class:`.postgres.PostgresServer`.
         """
@@ -157,10 +157,10 @@ class Gateway:
         self.environment["FIRMWARE_STATE_DIR"] = str(self.directory / "home")
         listen = [part for address in server.addresses[1:] for part in ("--listen", address)]
         self.cli("database", "prepare", "--dsn", server.dsn, *listen, uid=AGENT_UID)
-        server.stop()  # it is started again with the gateway, and with its new settings
+        server.stop()  # the server restarts with the gateway, and then has its new settings
 
     def postgres_in_place(self) -> PostgresServer:
-        """Return its PostgreSQL.
+        """Return the gateway's PostgreSQL server.
 
         :raises LabError: it has none.
         """
@@ -169,15 +169,15 @@ class Gateway:
         return self.postgres
 
     def remove_postgres(self) -> None:
-        """End its PostgreSQL and remove all of it."""
+        """Stop the gateway's PostgreSQL server, and delete its files."""
         if self.postgres is not None:
             self.postgres.remove()
             self.postgres = None
 
     def declare_files(self, **trees: Sequence[str]) -> None:
-        """Let it declare directories of its own, below :attr:`files`, and give it an sshd.
+        """Declare replicated directories below :attr:`files`, and add an sshd.
 
-        :param trees: by name what is excluded beside what always is.
+        :param trees: the additional exclusions of each directory, by name.
         """
         self.sshd = Sshd(self.namespace, self.directory)
         declared = []
@@ -191,13 +191,13 @@ class Gateway:
         self.environment["HSMX_CLUSTER_SSH_HOST_KEY"] = f"{self.sshd.key}.pub"
 
     def serve_https(self) -> None:
-        """Let it serve HTTPS beside HTTP, with a certificate of its own; its agent watches that."""
+        """Serve HTTPS in addition to HTTP, with an own certificate that the agent monitors."""
         self.environment.setdefault("FIRMWARE_STATE_DIR", str(self.directory / "home"))
         self.environment |= {"FIRMWARE_HTTPS_PORT": "443", "HSMX_CLUSTER_HTTPS": "127.0.0.1:443"}
 
     @property
     def files(self) -> Path:
-        """Where its declared directories are."""
+        """The parent directory of the gateway's replicated directories."""
         return self.directory / "files"
 
     def boot(self) -> None:
@@ -216,7 +216,7 @@ class Gateway:
             self.namespace.run("nft", "-f", "-", stdin=self._packet_rules)
 
     def die(self, tidy_after_s: float = 0.0) -> None:
-        """End all that a machine without power no longer has: processes at once, then addresses and routes.
+        """Simulate a power cut: kill all processes at once, then remove addresses and routes.
 
         :param tidy_after_s: time until addresses and routes go. Both gateways share one kernel here: while it takes a
             thousand addresses from one of them, the other one gets none (7 ms became 100 to 260 ms).
@@ -236,7 +236,7 @@ class Gateway:
             with contextlib.suppress(LabError):  # only a portal has bandwidth limits
                 self.namespace.run("tc", "qdisc", "del", "dev", "lan0", "root")
 
-    # Its processes
+    # The gateway's processes
 
     def start(self) -> None:
         """Start the database if there is one, the web app and the agent."""
@@ -293,7 +293,7 @@ class Gateway:
             self.agent = None
 
     def reap(self) -> None:
-        """Take note of processes that have been killed."""
+        """Reap the processes that have been killed."""
         for process in (self.agent, self.web, self.https, self.sshd.process if self.sshd else None):
             if process is not None:
                 process.wait(5)
@@ -308,7 +308,7 @@ class Gateway:
         path = self.directory / f"{name}.log"
         return path.read_text(errors="replace") if path.exists() else ""
 
-    # Talking to it
+    # Commands and queries
 
     def cli(self, *arguments: str, timeout_s: float = TIMEOUT_S, uid: int = WEB_UID) -> Any:
         """Run ``flask cluster ... --json`` on the gateway as the web app's user, and return what it prints.
@@ -352,7 +352,7 @@ class Gateway:
         return self.agent is None or self.role() != "unreachable"
 
     def _web_listens(self) -> bool:
-        # Its own TCP table says so, and no request has to be made up.
+        # Read the gateway's TCP table, so that no request is needed.
         return self.web is None or bool(self.namespace.run("ss", "-Hltn", "sport = :80").strip())
 
     def _start(self, name: str, uid: int, capabilities: str, *argv: str) -> subprocess.Popen[bytes]:
@@ -375,7 +375,7 @@ class Gateway:
     def _environment(self) -> dict[str, str]:
         return {
             "PATH": os.environ.get("PATH", os.defpath),
-            "HOME": str(self.directory / "closed"),  # as with ProtectHome=yes: nothing may need it
+            "HOME": str(self.directory / "closed"),  # inaccessible, as with ProtectHome=yes
             "LANG": "C.UTF-8",
             "PYTHONPATH": str(REPOSITORY),
             "PYTHONUNBUFFERED": "1",
@@ -383,7 +383,7 @@ class Gateway:
             "HSMX_CLUSTER_FIRMWARE_VERSION": "5.2.03",
             "HSMX_CLUSTER_NODE_NAME": self.node_name,
             "HSMX_CLUSTER_ALLOWED_UIDS": f"[{WEB_UID}]",
-            # Where nothing is forwarded there are no connections to move.
+            # A gateway that forwards nothing has no connections to synchronise.
             "HSMX_CLUSTER_CONNTRACK": "on" if self._packet_rules else "off",
             **self.environment,
         }

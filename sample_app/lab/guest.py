@@ -18,7 +18,7 @@ from .namespace import TIMEOUT_S, LabError, Namespace, run
 from .topology import Lab
 
 log = logging.getLogger(__name__)
-#: While it surfs, the guest loads a page of so many bytes this often, s.
+#: Size of the page that a surfing guest loads, bytes, and the interval between loads, s.
 PAGE_BYTES = 2000
 PAGE_INTERVAL_S = 0.05
 
@@ -36,7 +36,7 @@ def sell_voucher(gateway: Gateway, note: str = "") -> str:
 
 
 class Guest:
-    """A machine of its own in the guests' network; the lab removes it.
+    """A hotel guest's device, simulated in the guests' network. The lab removes it.
 
     :param number: the last part of its address.
     """
@@ -51,15 +51,15 @@ class Guest:
             "link set lan0 up", f"addr add 10.0.0.{number}/24 dev lan0", f"route add default via {lab.virtual_ip}"
         )
         self.voucher = ""
-        #: When it sent its code, monotonic seconds.
+        #: When the guest sent the voucher code, monotonic seconds.
         self.login_at = 0.0
-        #: How often it got its page, the portal instead, or nothing.
+        #: How often the guest got the page, the portal instead, or no answer.
         self.pages = self.logins_lost = self.errors = 0
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._surf, name="guest", daemon=True)
 
     def portal(self) -> str:
-        """Load a page from outside. Return the address of the portal if that comes instead, else nothing."""
+        """Request an internet page. Return the captive portal's address if that answers instead."""
         return self._request(self._lab.outside, f"/{PAGE_BYTES}")[1]
 
     def log_in(self, voucher: str) -> None:
@@ -86,7 +86,7 @@ class Guest:
             self._thread.join(TIMEOUT_S)
 
     def mbit(self, size: int = 500_000, upload: bool = False) -> float:
-        """Return the speed at which so many bytes travel, Mbit/s."""
+        """Measure the speed of transferring this many bytes, Mbit/s."""
         began = time.monotonic()
         status = self._request(self._lab.outside, "/" if upload else f"/{size}", bytes(size) if upload else None)[0]
         if status != 200:
@@ -94,11 +94,11 @@ class Guest:
         return size * 8 / 1e6 / (time.monotonic() - began)
 
     def records(self) -> list[Record]:
-        """Return what the RADIUS server knows of it."""
+        """Return the guest's RADIUS accounting records."""
         return [record for record in self._internet.records if record.user == self.voucher]
 
     def wait_until_served(self) -> None:
-        """Wait for a page that is asked for from now on, and for the next accounting record."""
+        """Wait for the next successful page load and the next accounting record."""
         answers = self.pages + self.logins_lost
         now = time.monotonic()
         until(lambda: self.pages + self.logins_lost > answers + 1, "the guest gets no pages")
@@ -108,8 +108,8 @@ class Guest:
         )
 
     def accounted_once(self) -> bool:
-        """Tell whether the server knows one session of one NAS, whose totals only grow, and no faster than time."""
-        # RADIUS repeats a Start that was not confirmed. One that comes later would begin the session anew.
+        """Return whether RADIUS has exactly one session of one NAS, whose totals only grow, and no faster than time."""
+        # RADIUS repeats an unconfirmed Start. A later Start would begin a new session.
         records = self.records()
         updates = list(itertools.dropwhile(lambda record: record.status == "start", records))
         return (
@@ -148,7 +148,7 @@ class Guest:
 
 
 def until(done: Callable[[], object], problem: str) -> None:
-    """Wait for what is only a matter of time."""
+    """Wait until a condition is true."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         with contextlib.suppress(LabError):

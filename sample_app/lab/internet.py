@@ -48,15 +48,15 @@ class _Pages(BaseHTTPRequestHandler):
             super().handle()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Log nothing."""
 
 
 class _Site(ThreadingHTTPServer):
-    server_bind = TCPServer.server_bind  # without looking its own name up
+    server_bind = TCPServer.server_bind  # skip the lookup of the server's own host name
 
 
 class Internet:
-    """Serves from the moment it is made until ``close``."""
+    """A simulated internet with a web server and a RADIUS accounting server. It runs until ``close``."""
 
     def __init__(self, lab: Lab) -> None:
         self.secret = secrets.token_hex(8)

@@ -49,11 +49,10 @@ class Answer(NamedTuple):
 
 
 def longest_gap_ms(times: Sequence[float], at: float, until: float) -> float:
-    """Return the longest time without a reply, ms, of the gaps that end after ``at`` and begin before ``until``.
+    """Return the longest gap between replies, ms, among gaps that end after ``at`` and begin before ``until``.
 
-    With a fault at ``at`` that is the time from the last reply before it to the first after it. Where replies stop
-    a little later than the fault (a hand-over, a lease that runs out) it is the gap that a client sees, all the same.
-    Infinite if no reply came after the last gap began.
+    This is the outage that a client sees after a fault at ``at``, even if replies stop a little later, as in a
+    handover. The result is infinite if no reply ended the last gap.
     """
     gaps = [(after - before) * 1000 for before, after in pairwise(times) if after > at and before < until]
     silent_at_the_end = not times or times[-1] < min(until, time.monotonic()) - 0.5
@@ -61,7 +60,7 @@ def longest_gap_ms(times: Sequence[float], at: float, until: float) -> float:
 
 
 def overlap_ms(first: Sequence[Interval], second: Sequence[Interval]) -> float:
-    """Return how long an interval of the first and one of the second were under way at once, ms."""
+    """Return how long the intervals of two lists overlap, ms."""
     return 1000 * sum(
         max(0.0, min(interval.end, other.end) - max(interval.start, other.start))
         for interval in first
@@ -72,7 +71,7 @@ def overlap_ms(first: Sequence[Interval], second: Sequence[Interval]) -> float:
 class Watcher:
     """A running probe (see :mod:`sample_app.lab.probe`) and what it has printed so far; a context manager."""
 
-    #: The program.
+    #: The path of the probe program.
     PROGRAM = "sample_app.lab.probe"
 
     def __init__(self, *arguments: str) -> None:
@@ -84,7 +83,8 @@ class Watcher:
 
     def __enter__(self) -> Self:
         with tempfile.NamedTemporaryFile() as output:
-            self._file = Path(output.name).open()  # A position of its own, independent of the writer's.
+            # Open the file again, to get a read position that is independent of the writer's..
+            self._file = Path(output.name).open()
             self._process = subprocess.Popen(
                 [sys.executable, "-m", self.PROGRAM, *self._arguments],
                 cwd=REPOSITORY,
@@ -107,7 +107,7 @@ class Watcher:
         self._file.close()
 
     def stop(self) -> None:
-        """End the probe; what it saw can still be read until the ``with`` block ends."""
+        """Stop the probe. Its records stay readable until the ``with`` block ends."""
         if self._process is not None:
             assert self._process.stdin
             self._process.stdin.close()
@@ -115,11 +115,11 @@ class Watcher:
             self._process = None
 
     def records(self) -> list[Any]:
-        """Return all that was seen until 50 ms ago."""
+        """Return all records up to 50 ms ago."""
         return self._read()[1:]
 
     def take(self) -> list[Any]:
-        """Return the same, and forget it: for one who watches for hours."""
+        """Return the records and discard them, for measurements that run for hours."""
         records = self.records()
         del self._records[1:]
         return records
@@ -221,7 +221,7 @@ class Sweeper(Watcher):
 
 
 class AddressWatch(Watcher):
-    """Which kernel held which address when, from the kernels' own events, on one clock."""
+    """Records when each gateway's kernel had each address, from netlink events on one clock."""
 
     def __init__(self, *namespaces: Namespace) -> None:
         super().__init__("addresses", *(namespace.name for namespace in namespaces))
@@ -252,7 +252,9 @@ class AddressWatch(Watcher):
 
 
 class ArpWatch(Watcher):
-    """Who answers ARP for an IPv4 address, asked with a MAC that is nobody's: the client's kernel learns nothing.
+    """Records which MACs answer ARP for an IPv4 address.
+
+    It asks from an unused MAC, so the client's cache is unaffected.
 
     :param interval_s: time between two questions, s.
     """

@@ -21,7 +21,7 @@ class LabError(Exception):
     """The lab could not do what it was asked; the message says what was refused, and by whom."""
 
 
-#: What is only a matter of time is waited for so long, s: a starved machine takes ten times as long as another.
+#: Default timeout for things that must happen eventually, s. An overloaded machine may be ten times slower.
 TIMEOUT_S = 120
 
 
@@ -53,22 +53,22 @@ class Namespace:
         return _NETNS_DIR / self.name
 
     def command(self, *argv: str) -> list[str]:
-        """Return the command that runs ``argv`` inside."""
+        """Return the command that runs ``argv`` in the namespace."""
         return ["ip", "netns", "exec", self.name, *argv]
 
     def run(self, *argv: str, stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
-        """Run a command inside to its end and return its standard output."""
+        """Run a command in the namespace, and return its standard output."""
         return run(self.command(*argv), stdin, timeout_s)
 
     def popen(self, *argv: str, output: IO[bytes] | None = None) -> subprocess.Popen[bytes]:
-        """Start a command inside; its output goes to a file, or nowhere."""
+        """Start a command in the namespace. Its output goes to a file, or is discarded."""
         sink = subprocess.DEVNULL if output is None else output
         return subprocess.Popen(
             self.command(*argv), stdin=subprocess.DEVNULL, stdout=sink, stderr=sink, start_new_session=True
         )
 
     def ip(self, *lines: str) -> None:
-        """Carry out ``ip`` commands inside, in one process (about 3 ms)."""
+        """Run ``ip`` commands in the namespace, in one process (about 3 ms)."""
         run(["ip", "-n", self.name, "-batch", "-"], "".join(f"{line}\n" for line in lines))
 
     def sysctl(self, settings: Mapping[str, object]) -> None:
@@ -96,26 +96,26 @@ class Namespace:
             os.close(home)
 
     def socket(self, family: int, kind: int, protocol: int = 0) -> socket.socket:
-        """Open a socket inside; whoever holds it afterwards talks on this namespace's network."""
+        """Open a socket in the namespace. It stays in that network, whichever thread uses it."""
         with self.entered():
             return socket.socket(family, kind, protocol)
 
     def pids(self) -> list[int]:
-        """Return the processes that live inside."""
+        """Return the ids of the processes in the namespace."""
         return [int(pid) for pid in run(["ip", "netns", "pids", self.name]).split()]
 
     def processes(self) -> dict[int, str]:
-        """Return the command lines of the processes that live inside, by process id."""
+        """Return the command lines of the processes in the namespace, by process id."""
         commands = {}
         for pid in self.pids():
             with contextlib.suppress(OSError):
                 line = Path("/proc", str(pid), "cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-                if line:  # one that has ended has none
+                if line:  # a process that has exited has no command line
                     commands[pid] = line.strip()
         return commands
 
     def kill_all(self, within_s: float = 5) -> None:
-        """SIGKILL every process inside, and those which they start meanwhile."""
+        """SIGKILL every process in the namespace, including those that start meanwhile."""
         deadline = time.monotonic() + within_s
         while pids := [pid for pid in self.pids() if pid != os.getpid()]:
             for pid in pids:

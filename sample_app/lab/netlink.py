@@ -30,7 +30,7 @@ _ATTRIBUTE = struct.Struct("=HH")  # length, type
 
 
 class AddressEvent(NamedTuple):
-    """An address appeared (or was renewed), or went."""
+    """An address was added, renewed or removed."""
 
     present: bool
     address: str
@@ -55,7 +55,7 @@ class PortSwitch:
 
 
 class AddressSocket:
-    """The address events of one namespace; the first ones describe what is there already."""
+    """Receives the address events of one namespace. The first events list the existing addresses."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._socket = namespace.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
@@ -69,7 +69,7 @@ class AddressSocket:
         return self._socket.fileno()
 
     def read(self) -> list[AddressEvent]:
-        """Return what is waiting; nothing if nothing is."""
+        """Return the pending events, if any."""
         events: list[AddressEvent] = []
         while True:
             try:

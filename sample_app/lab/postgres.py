@@ -26,12 +26,12 @@ from psycopg.conninfo import make_conninfo
 from .namespace import LabError, run
 from .privileges import GROUP, NO_CAPABILITIES, POSTGRES_UID
 
-#: Oldest major version that two gateways can use.
+#: Oldest major version of PostgreSQL that the cluster supports.
 MIN_VERSION = 15
 _DEBIAN = Path("/usr/lib/postgresql")
 _STOP = {"smart": signal.SIGTERM, "fast": signal.SIGINT, "immediate": signal.SIGQUIT}
 
-#: What two gateways need and a stock server lacks, for tests that are not about preparing one.
+#: The settings that the cluster needs beyond PostgreSQL's defaults, for tests that skip the preparation.
 READY = {
     "wal_level": "logical",
     "wal_retrieve_retry_interval": "100ms",
@@ -84,17 +84,17 @@ def as_postgres(*argv: str) -> list[str]:
 
 
 class PostgresServer:
-    """A PostgreSQL server of its own directory, which holds its data, its log and its Unix socket.
+    """A PostgreSQL server with its own directory for data, log and Unix socket.
 
-    The superuser ``postgres`` needs no password on the socket; over TCP every user needs one.
+    The superuser ``postgres`` needs no password on the socket. Over TCP every user needs one.
 
     :param directory: made by :meth:`create`; short, because the name of a Unix socket has at most 107 bytes.
     :param addresses: IP addresses to listen on.
     :param port: TCP port, which names the Unix socket too.
     :param settings: more lines of ``postgresql.conf``, for example :data:`READY`.
     :param disk_mb: size of a disk of its own for the data, in the machine's memory; None: they lie in the directory.
-    :param command: turns a program's arguments into the command that runs it, each step replaced by the next;
-        a gateway of the lab gives one that enters its namespaces.
+    :param command: turns a program's arguments into the command that runs it, each step replaced by the next; a gateway
+        of the lab gives one that enters its namespaces.
     """
 
     def __init__(
@@ -131,12 +131,12 @@ class PostgresServer:
         usual = {"autocommit": True, "connect_timeout": 10, "client_encoding": "UTF8"}
         return psycopg.connect(self.dsn, **{**usual, **parameters})
 
-    # Its life
+    # Life cycle
 
     def create(self) -> None:
-        """Make the directory and in it a new cluster of databases, as ``initdb`` does.
+        """Create the directory and a new database cluster in it, as ``initdb`` does.
 
-        All of a process are copies of one, as those of gateways are that were made from one firmware image.
+        All servers of one process are copies of one template, like gateways made from one firmware image.
 
         :raises LabError: PostgreSQL is not installed or refused.
         """
@@ -154,7 +154,7 @@ class PostgresServer:
             "listen_addresses": ",".join(self.addresses),
             "port": str(self.port),
             "unix_socket_directories": str(self.directory),
-            # Ordinary files in its directory: nothing is left in the machine's memory by a server that was killed.
+            # Use ordinary files in the server's directory, so that a killed server leaves no shared memory behind.
             "dynamic_shared_memory_type": "mmap",
             **self.settings,
         }
@@ -193,7 +193,7 @@ class PostgresServer:
         return True
 
     def running(self) -> bool:
-        """Return whether the server's first process lives, frozen or not."""
+        """Return whether the postmaster is alive, even if it is frozen."""
         return self._process is not None and self._process.poll() is None
 
     def stop(self, mode: str = "fast", timeout_s: float = 60) -> None:
@@ -206,7 +206,7 @@ class PostgresServer:
         self._process = None
 
     def kill_postmaster(self) -> None:
-        """End its first process only, as the kernel does when memory is short; the others notice and end, too."""
+        """Kill only the postmaster, as the OOM killer does. The other processes then exit too."""
         pids = _family(self._process.pid) if self.running() and self._process else []
         for pid in pids[:1]:
             _signal(pid, signal.SIGKILL)
@@ -214,7 +214,7 @@ class PostgresServer:
         _wait_gone(pids)
 
     def kill(self) -> None:
-        """End all of its processes at once, as a power cut does."""
+        """Kill all of the server's processes at once, as a power cut does."""
         pids = self._halted()
         for pid in pids:
             _signal(pid, signal.SIGKILL)
@@ -222,7 +222,7 @@ class PostgresServer:
         _wait_gone(pids)
 
     def reap(self) -> None:
-        """Take note that its processes have been killed, and forget what a machine forgets that loses its power."""
+        """Reap the killed processes, and remove the state that a power cut would lose."""
         if self._process is not None:
             self._process.wait(10)
             self._process = None
@@ -237,11 +237,11 @@ class PostgresServer:
             (self.directory / name).unlink(missing_ok=True)
 
     def freeze(self) -> None:
-        """Stop all of its processes where they are: connections stay open, and nobody answers."""
+        """Suspend all of the server's processes. Connections stay open but get no answer."""
         self._halted()
 
     def thaw(self) -> None:
-        """Let a frozen server go on."""
+        """Resume a frozen server."""
         if self._process is not None:
             for pid in reversed(_family(self._process.pid)):
                 _signal(pid, signal.SIGCONT)
@@ -259,7 +259,7 @@ class PostgresServer:
         return path.read_text(errors="replace") if path.exists() else ""
 
     def _halted(self) -> list[int]:
-        """Stop its processes and return them. The first one goes first: afterwards it starts no others."""
+        """Suspend the server's processes and return them. The postmaster goes first, so that it starts no others."""
         if self._process is None or self._process.poll() is not None:
             return []
         stopped: list[int] = []
@@ -275,7 +275,7 @@ _MAKING = threading.Lock()
 
 @functools.cache
 def _image() -> Path:
-    """Return the directory of a new cluster of databases, to be copied."""
+    """Return the directory of a freshly initialised database cluster, to be copied."""
     directory = Path(tempfile.mkdtemp(prefix="pg-hsmx-image-"))
     atexit.register(shutil.rmtree, directory, ignore_errors=True)
     if not os.geteuid():
@@ -306,7 +306,7 @@ def _program(name: str) -> str:
 
 @contextlib.contextmanager
 def _known_user() -> Iterator[list[str]]:
-    """Give the command prefix with which the present or the lab's user has a name: ``initdb`` insists on one."""
+    """Return a command prefix that gives the current or the lab's user a name, which ``initdb`` requires."""
     with contextlib.suppress(KeyError):
         pwd.getpwuid(os.geteuid() or POSTGRES_UID)
         yield []
@@ -325,7 +325,7 @@ def _family(first: int) -> list[int]:
     for entry in Path("/proc").iterdir():
         if entry.name.isdecimal():
             with contextlib.suppress(OSError):
-                # The name in brackets may hold anything, also brackets; the parent is the second field after it.
+                # The process name may contain parentheses. The parent's pid is the second field after the name.
                 parent = (entry / "stat").read_text(errors="replace").rpartition(")")[2].split()[1]
                 children.setdefault(int(parent), []).append(int(entry.name))
     family = [first]
@@ -353,7 +353,7 @@ def ended(pid: int) -> bool:
         status = Path("/proc", str(pid), "stat").read_text(errors="replace")
     except OSError:
         return True
-    # A zombie holds nothing any more; who inherited it may be slow to take note.
+    # A zombie counts as ended: it holds no resources, and its parent may be slow to reap it.
     return bool(re.match(r" [ZX]", status.rpartition(")")[2]))
 
 

@@ -93,7 +93,7 @@ _EXTRA = {
 
 
 class Ended(Exception):
-    """The link is over.
+    """The PPP link has ended.
 
     :param code: pppd's exit code for it.
     """
@@ -136,30 +136,30 @@ def words(text: str) -> Iterator[str]:
 
 def options(arguments: list[str]) -> dict[str, str]:
     """Return options by name; a port is called ``nic``, a pair of addresses ``addresses``."""
-    found: dict[str, str] = {}
+    parsed: dict[str, str] = {}
     left = iter(arguments)
     for word in left:
         values = [next(left, "") for _ in range(_EXTRA.get(word, 0))]
         if word == "file":
             try:
                 with open(values[0]) as file:
-                    found |= options(list(words(file.read())))
+                    parsed |= options(list(words(file.read())))
             except OSError as error:
                 say(f"Can't open options file {values[0]}: {error.strerror}")
                 raise Ended(OPTIONS) from None
         elif word.startswith("nic-"):
-            found["nic"] = word[4:]
-        elif word.startswith("pppoe-padi-") and "nic" in found:
-            pass  # pppd makes its plugin ready when it reads the port, and takes no note of these any more
+            parsed["nic"] = word[4:]
+        elif word.startswith("pppoe-padi-") and "nic" in parsed:
+            pass  # pppd initialises its plugin when it reads the port, and ignores these options afterwards
         elif word.count(".") == 6 and ":" in word:
-            found["addresses"] = word
+            parsed["addresses"] = word
         else:
-            found[word] = values[0] if values else "yes"
-    return found
+            parsed[word] = values[0] if values else "yes"
+    return parsed
 
 
 class Wire:
-    """PPPoE frames of one kind on a port."""
+    """Sends and receives PPPoE frames of one EtherType on a port."""
 
     def __init__(self, port: str, kind: int) -> None:
         self.socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(kind))
@@ -261,7 +261,7 @@ class Link:
         self.name = ""
 
     def run(self, wakeup: int) -> None:
-        """Run until it ends, by :class:`Ended`."""
+        """Run the link until it raises :class:`Ended`."""
         self.name, self.tun = _tun()
         say(f"Using interface {self.name}")
         say(f"Connect: {self.name} <--> {self.chosen['nic']}")
@@ -321,7 +321,7 @@ class Link:
     def _on_packet(self, packet: bytes) -> None:
         protocol = int.from_bytes(packet[:2], "big")
         if protocol == IP:
-            with suppress(OSError):  # not up yet
+            with suppress(OSError):  # the link is not up yet
                 os.write(self.tun, packet[2:])
             return
         if len(packet) < 6:
@@ -359,7 +359,7 @@ class Link:
         self._say(protocol, ACK, body, number)
         self.acked.add((protocol, "theirs"))
         if protocol == LCP and (LCP, "ours") not in self.acked:
-            self._ask_lcp()  # whoever was there first has asked in vain
+            self._ask_lcp()  # the end that started first got no answer to its request
         return self._advance(protocol)
 
     def _on_pap(self, code: int, number: int, body: bytes) -> None:

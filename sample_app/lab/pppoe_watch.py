@@ -25,7 +25,7 @@ _ADDRESS_AGREED = b"\x80\x21\x02"
 
 @dataclass
 class Engagement:
-    """A gateway's time with the provider: from the first frame of its discovery to its PADT, or else its last frame.
+    """A gateway's PPPoE connection, from its first discovery frame to its PADT or its last frame.
 
     :param mac: the gateway's.
     :param began: time.monotonic(), as all times here.
@@ -42,7 +42,7 @@ class Engagement:
 
 
 class PPPoEWatch:
-    """Sniffs while it is entered."""
+    """Captures PPPoE frames for the length of a ``with`` block."""
 
     def __init__(self, switch: Namespace, port: str, provider_mac: str) -> None:
         self.engagements: list[Engagement] = []
@@ -55,7 +55,7 @@ class PPPoEWatch:
 
     @classmethod
     def at(cls, provider: Concentrator) -> PPPoEWatch:
-        """Return a watch at a provider's port of its switch."""
+        """Return a capture on the provider's switch port."""
         return cls(provider.switch, f"{provider.lan}-provider", provider.mac())
 
     def __enter__(self) -> PPPoEWatch:
@@ -70,7 +70,7 @@ class PPPoEWatch:
         self._socket.close()
 
     def overlaps(self) -> list[tuple[Engagement, Engagement]]:
-        """Return the pairs of engagements of different gateways that were under way at the same time."""
+        """Return the pairs of PPPoE connections of different gateways that overlapped in time."""
         engagements = list(self.engagements)
         return [
             (engagement, other)
@@ -97,14 +97,14 @@ class PPPoEWatch:
             None,
         )
         if kind == _SESSION and sender == mac and all(engagement.mac != mac for engagement in self.engagements):
-            self.engagements.append(Engagement(mac, at, at, at))  # it was up before we looked
+            self.engagements.append(Engagement(mac, at, at, at))  # the session began before the capture
         elif kind == _DISCOVERY and code == _PADI:
             if running is None or running.session_at is not None:
                 self.engagements.append(Engagement(mac, at, at))
             else:
                 running.last = at
         elif running is not None:
-            if sender == mac:  # what the provider still says to a gateway that is gone does not count
+            if sender == mac:  # ignore the provider's frames to a gateway that is gone
                 running.last = at
             if kind == _SESSION and running.session_at is None:
                 running.session_at = at

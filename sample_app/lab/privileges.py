@@ -20,7 +20,7 @@ AGENT_UID = 61001
 WEB_UID = 61002
 POSTGRES_UID = 61004
 GROUP = 61000
-#: All that the agent may do beyond any user; the web app may do nothing.
+#: The capabilities of the agent. The web app has none.
 AGENT_CAPABILITIES = "-all,+net_admin,+net_raw"
 NO_CAPABILITIES = "-all"
 _TUN = Path("/dev/net/tun")
@@ -29,7 +29,7 @@ _TUN = Path("/dev/net/tun")
 def command(uid: int, capabilities: str, machine: Path, argv: Sequence[str]) -> list[str]:
     """Return the command that runs ``argv`` as a user, in a mount namespace that may be changed.
 
-    Each step replaces itself by the next, so that the process is in the end ``argv`` itself.
+    Each wrapper execs the next, so the final process is ``argv`` itself.
 
     :param machine: directory of the gateway; its file ``boot-id`` is what the kernel seems to say, and its file
         ``passwd``, if there is one, which users there seem to be, and ``tun``, likewise, its /dev/net/tun.
@@ -73,7 +73,7 @@ def _mounts(machine: Path) -> Iterator[str]:
 
 
 def _closed_ancestor(path: Path) -> Path | None:
-    """Return the outermost directory on the way to a path that others may not pass."""
+    """Return the outermost ancestor of a path that other users cannot enter."""
     way = (path, *path.parents)
     return next((each for each in reversed(way) if not each.stat().st_mode & stat.S_IXOTH), None)
 

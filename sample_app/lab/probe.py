@@ -29,12 +29,12 @@ _ARP = struct.Struct("!HHBBH6s4s6s4s")
 _ETHERNET = struct.Struct("!6s6sH")
 _ETHERTYPE_ARP = 0x0806
 _BROADCAST = b"\xff" * 6
-#: Nobody's MAC: answers to it are seen here, while the client's kernel takes them for somebody else's.
+#: An unused MAC. The probe sees the answers to it, but the client's kernel ignores them.
 _ASKING_MAC = bytes.fromhex("020061736b73")
 
 
 class Watch(Protocol):
-    """What a program does: ``read`` when its ``sockets`` have something, ``turn`` once per interval."""
+    """The interface of a probe: ``read`` is called when its ``sockets`` are readable, ``turn`` once per interval."""
 
     interval_s: float
 
@@ -64,7 +64,7 @@ class Ping:
 
     def turn(self, number: int) -> None:
         echo = _ECHO.pack(self._request, 0, 0, 0, number & 0xFFFF, number, time.monotonic())
-        # No route, no neighbour, an error that came back: as good as no answer.
+        # A send error, such as a missing route or neighbour, counts as no answer.
         with contextlib.suppress(OSError):
             self._socket.sendto(echo, self._target)
 
@@ -147,8 +147,8 @@ class Addresses:
         pass
 
     def read(self) -> list[list[Any]]:
-        # What is read in one go gets one time: else an address that moved from one kernel to the other between
-        # two reads would look as if both had it.
+        # Events that are read together get the same timestamp. Otherwise an address that moved between two reads would
+        # seem to be on both gateways.
         now = round(time.monotonic(), 6)
         records: list[list[Any]] = []
         while complete := [
@@ -161,8 +161,8 @@ class Addresses:
 
 
 def watch(program: Watch) -> None:
-    """Run a program until standard input is closed."""
-    gc.disable()  # Nothing here makes cycles, and a collection would be seen as a late answer.
+    """Run a probe until standard input is closed."""
+    gc.disable()  # The probe creates no reference cycles, and a garbage collection would look like a late answer.
     lines: list[str] = []
     turn_at = flush_at = time.monotonic()
     number = 0
@@ -171,7 +171,7 @@ def watch(program: Watch) -> None:
         if now >= turn_at:
             program.turn(number)
             number += 1
-            # After a stall the missed turns are left out, not caught up with.
+            # After a stall, skip the missed intervals.
             turn_at = max(turn_at + program.interval_s, now)
         if now >= flush_at:
             _flush(lines)

@@ -18,14 +18,14 @@ from urllib.parse import urlencode
 
 from .namespace import LabError, Namespace
 
-#: Between two looks at what is being connected, s.
+#: Polling interval for connections that are being established, s.
 LOOK_INTERVAL_S = 0.002
-#: A connection that is not there by then, and an answer that has not come by then, are waited for no longer, s.
+#: Timeouts for connecting and for the answer, s.
 MAX_CONNECT_S = 0.1
 MAX_ANSWER_S = 2.0
-#: So many sales that are under way are a crowd. A web app that needs 50 ms for each, on a busy machine, answers the
-#: last one in time; were there many more, it would answer none. But whoever comes then, each 0.1 s, may well be served:
-#: those before may wait for a gateway that has given up the address.
+#: Above this many pending sales, new sales start only every 0.1 s. A busy web app that needs 50 ms per sale still
+#: answers this many in time. New sales do not stop, because the pending ones may be waiting for a gateway that has
+#: released the address.
 CROWD = 32
 IN_CROWD_INTERVAL_S = 0.1
 
@@ -61,7 +61,7 @@ class Sales:
 
     @property
     def sockets(self) -> list[socket.socket]:
-        """The connections on which an answer is waited for."""
+        """The connections that are waiting for an answer."""
         return [sale.connection for sale in self._sales if sale.connected]
 
     def turn(self, number: int) -> None:
@@ -116,7 +116,7 @@ class Sales:
         except BlockingIOError:
             pass
         except OSError as error:
-            if error.errno != errno.ENOTCONN:  # else it is still being connected
+            if error.errno != errno.ENOTCONN:  # ENOTCONN means that the connection is still being established
                 self._forget(sale)
 
     def _forget(self, sale: _Sale) -> None:
@@ -131,7 +131,7 @@ def _accepted(answer: bytes) -> bool:
 
 
 def _log_in(address: str) -> tuple[str, str]:
-    """Return the cookie of a session of the administrator's, and the token of its forms."""
+    """Log in as administrator, and return the session cookie and the CSRF token."""
     cookie, page = _get(address, "/login", "")
     body = urlencode({"csrf_token": _token(page), "user": "admin", "password": "admin"})
     cookie, _ = _get(address, "/login", cookie, body)

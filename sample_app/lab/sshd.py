@@ -11,7 +11,7 @@ from .namespace import LabError, Namespace, run
 from .privileges import AGENT_UID, GROUP
 
 PROGRAM = Path("/usr/sbin/sshd")
-#: Users as the firmware's image has them: sshd and ssh look them up. The agent's home is its state directory.
+#: The users of the firmware image, for sshd and ssh. The agent's home is its state directory.
 _USERS = """root:x:0:0:root:/root:/bin/sh
 sshd:x:{sshd}:65534::/run/sshd:/usr/sbin/nologin
 nobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin

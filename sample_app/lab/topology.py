@@ -46,10 +46,10 @@ CableKind = Literal["direct", "switch"]
 _PREFIX = "hsmx"
 _NUMBERS = itertools.count(1)
 
-#: The client keeps what it has learned, so that only an announcement can change its mind. Milliseconds.
+#: A long neighbour cache lifetime on the client, ms, so that only an announcement updates an entry.
 _KEEPS_NEIGHBOURS = {f"net/{family}/neigh/lan0/base_reachable_time_ms": 3_600_000 for family in ("ipv4", "ipv6")}
 
-#: A firmware's address translation, in its shortest form.
+#: The minimal NAT rules of a firmware.
 TRANSLATION = """
 table ip firmware {
     chain postrouting { type nat hook postrouting priority srcnat; oifname "wan0" masquerade; }
@@ -74,11 +74,11 @@ class Lab:
     :param keep_files: leave the gateways' state and logs in :attr:`directory` at the end.
     """
 
-    #: The address that the gateways share, and its IPv6 sister.
+    #: The shared IPv4 and IPv6 addresses of the gateways.
     virtual_ip = "10.0.0.100"
     virtual_ip6 = "fd00:0:0:1::100"
     router_address = "10.0.0.254"
-    #: With ``wan``: the address that the gateways share there, the router's, and one far away.
+    #: With ``wan``: the shared WAN address, the router's address, and an internet address.
     wan_ip = "203.0.113.2"
     wan_router = "203.0.113.1"
     outside = "198.51.100.1"
@@ -174,7 +174,7 @@ class Lab:
         everyone = [self.switch, *hosts.values(), self.a.namespace, self.b.namespace]
         run(["ip", "-batch", "-"], "".join(f"netns add {each.name}\n" for each in everyone))
         self.switch.sysctl({"net/ipv6/conf/all/disable_ipv6": 1, "net/ipv6/conf/default/disable_ipv6": 1})
-        for each in everyone[1:]:  # A ping socket for root, in every namespace.
+        for each in everyone[1:]:  # Allow ping sockets for root in every namespace.
             each.sysctl({"net/ipv4/ping_group_range": "0 0"})
         for host in hosts.values():
             host.sysctl({f"net/ipv6/conf/{scope}/accept_dad": 0 for scope in ("all", "default")})
@@ -215,8 +215,8 @@ class Lab:
         for cable in (*self.cables, "wrong"):
             yield f"link add br-{cable} {bridge}"
             yield f"link set br-{cable} up"
-        # The two ends of a veth must differ in their index: where they are equal, the kernel takes the port for one
-        # that stands on no other, and may report a lost carrier a second late.
+        # The two ends of a veth need different indexes. With equal indexes the kernel treats the port as having no
+        # lower device, and may report a lost carrier a second late.
         near = itertools.count(101)
         far = itertools.count(11)
         for cable in self.cables:
@@ -277,7 +277,7 @@ def _ending_on_sigterm() -> Iterator[None]:
 
     in_main_thread = threading.current_thread() is threading.main_thread()
     if not in_main_thread or signal.getsignal(signal.SIGTERM) is not signal.SIG_DFL:
-        yield  # Somebody else sees to it.
+        yield  # Signals are handled elsewhere.
         return
     signal.signal(signal.SIGTERM, leave)
     try:

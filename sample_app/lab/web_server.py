@@ -14,12 +14,12 @@ from typing import Any
 
 workers = 1
 threads = 4
-#: A sender that is silent for so long in the midst of a request is cut off, as is a receiver that takes nothing, s.
+#: Timeout of a single read or write on a client connection, s.
 STALLED_S = 5
 
 
 def when_ready(server: Any) -> None:
-    """Bound each blocking read and write of the connections to come: they inherit it from the socket that listens."""
+    """Set read and write timeouts on the listening socket, which accepted connections inherit."""
     limit = struct.pack("ll", STALLED_S, 0)
     for listener in server.LISTENERS:
         for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):

@@ -26,10 +26,10 @@ WHERE session = %s RETURNING *, ends_at <= now() AS over
 
 
 def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
-    """Book what the kernel has counted, then tell the server."""
+    """Store the kernel's traffic counters in the database, then report them to the RADIUS server."""
     rows = connection.cursor(row_factory=namedtuple_row)
     with connection.transaction():
-        # A gateway that may not write learns it here, while the bytes are still in the kernel.
+        # On a read-only gateway this write fails first, before the kernel's counters are reset.
         connection.execute("UPDATE guest_login SET seconds = seconds WHERE false")
         counted = kernel.take_counters()
         logins: list[Any] = []

@@ -43,7 +43,7 @@ def configuration(site: Site) -> dict[str, Any]:
         ],
         "HSMX_CLUSTER_GUEST_CHECKS": [
             {"kind": "portal", "ask": "/welcome", "runs_on": "both", **each},
-            # The passive gateway runs no DHCP and has no uplink. A command shows whether it would do better.
+            # The passive gateway has no DHCP server or uplink to check. A command tests whether it would do better.
             {"kind": "dhcp", "command": [*dhcp, "--test"], **each},
             {"kind": "dns", "ask": site.probe_name, "command": [*dns, "--test"], **each},
             {"kind": "uplink", "ask": site.probe_host, "command": _FORWARDS, **each},

@@ -18,14 +18,14 @@ import psycopg
 from . import kernel
 from .site import Site, database
 
-#: The logins are read this often unasked, and the kernel is compared this often with what was loaded, s.
+#: Intervals for rereading the logins, and for comparing the kernel's rules with the loaded ones, s.
 READ_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 5.0
 _OPEN = "SELECT session, mac, address, kbit, ends_at > now() FROM guest_login WHERE reported <> 'stop'"
 
 
 class Gate:
-    """Knows what it has put into the kernel."""
+    """Keeps the kernel's packet rules in sync with the logins in the database."""
 
     def __init__(self, port: str) -> None:
         self._port = port
@@ -34,7 +34,7 @@ class Gate:
         self._listing = ""
         self._compare_at = 0.0
         if not kernel.listing(port):
-            self._load(set())  # closed until the logins are known
+            self._load(set())  # block all guests until the logins are known
 
     def refresh(self) -> bool:
         """Bring the kernel up to date; False if the database does not answer."""
@@ -44,7 +44,7 @@ class Gate:
         return rows is not None
 
     def repair(self) -> None:
-        """Put back what somebody else has removed, and tidy up after a load. No address waits for this."""
+        """Restore rules that another program has removed, and clean up after a load. No failover waits for this."""
         if self._rows is None:
             return
         if self._listing and time.monotonic() >= self._compare_at:
@@ -78,7 +78,7 @@ def main() -> None:
     path = Path(site.socket)
     path.unlink(missing_ok=True)
     with socket.create_server(site.socket, family=socket.AF_UNIX) as listener:
-        path.chmod(0o660)  # for the web app
+        path.chmod(0o660)  # the web app must be able to connect
         listener.settimeout(READ_INTERVAL_S)
         gate = Gate(site.port)
         gate.refresh()

@@ -22,7 +22,10 @@ class Permit:
     kbit: int
 
     def is_plain(self) -> bool:
-        """Tell whether it is safe in a rule: the gate has more rights than whoever writes the rows."""
+        """Return whether the values are safe in an nft rule.
+
+        The gate has more privileges than the writer of the rows.
+        """
         form = r"[0-9a-f]{16} [0-9a-f]{2}(:[0-9a-f]{2}){5} [0-9]{1,3}(\.[0-9]{1,3}){3}"
         return self.kbit > 0 and re.fullmatch(form, f"{self.session} {self.mac} {self.address}") is not None
 
@@ -45,7 +48,7 @@ def load(port: str, permits: Collection[Permit]) -> None:
 
 
 def _rules(port: str, permits: Collection[Permit]) -> str:
-    guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the second one is there with a virtual MAC
+    guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the vm- device exists with a virtual MAC
     # Flushing a table leaves its counters alone.
     return (
         f"""
@@ -87,7 +90,7 @@ add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.
 
 
 def listing(port: str) -> str:
-    """Return what is in force, to be compared with an earlier listing."""
+    """Return the kernel's current rules, for comparison with an earlier listing."""
     try:
         return _run("nft", "--stateless", f"list table {TABLE}") + _run("tc", "class", "show", "dev", port)
     except OSError:  # there is no such table

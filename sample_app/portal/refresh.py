@@ -8,7 +8,7 @@ TIMEOUT_S = 5.0
 
 
 def refresh(path: str) -> bool:
-    """Tell whether the kernel has all logins now."""
+    """Ask the gate to load all logins into the kernel, and return whether it succeeded."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         line = _socket.socket(_socket.AF_UNIX)

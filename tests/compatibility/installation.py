@@ -27,7 +27,7 @@ def released_versions() -> list[str]:
 
 
 def take_out(commit: str, target: Path) -> Path:
-    """Put a released version's package and sample firmware into a new directory, from the repository's history."""
+    """Extract a released version's package and sample firmware from the git history into a new directory."""
     git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
     archive = subprocess.run([*git, "archive", commit, PACKAGE, "sample_app", "setup.cfg"], capture_output=True)
     assert archive.returncode == 0, (
@@ -40,7 +40,7 @@ def take_out(commit: str, target: Path) -> Path:
 
 
 class Installation:
-    """Where a gateway of the lab finds package and firmware: in a directory of its own, its ``PYTHONPATH``."""
+    """The directory from which a lab gateway imports the package and the firmware (its ``PYTHONPATH``)."""
 
     def __init__(self, gateway: Gateway) -> None:
         self._directory = Path(gateway.environment["PYTHONPATH"])

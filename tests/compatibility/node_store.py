@@ -27,7 +27,7 @@ from flask_hsmx_cluster.renewal.store import RenewalStore
 
 from .surface import KEY, OWN, PEER, WHEN, examples
 
-#: Of the machine on which it was written.
+#: The boot id of the machine on which the store was written.
 BOOT = mock.patch.object(store_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
 MACHINE = "d" * 32
 MACS = {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
@@ -58,7 +58,7 @@ def fill(store: NodeStore) -> None:
 
 
 def contents(store: NodeStore) -> dict[str, Any]:
-    """Return all that a gateway reads of its store."""
+    """Return everything that a gateway reads from its node store."""
     return {
         "node id": store.node_id,
         "keys": store.keys(),

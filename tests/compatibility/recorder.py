@@ -94,7 +94,7 @@ def record(version: str, tests: list[str]) -> None:
     target = Path(__file__).with_name(f"messages-{version}.jsonl")
     with tempfile.TemporaryDirectory(prefix="release-") as directory:
         source = Path(directory)
-        source.chmod(0o755)  # the gateways' users read it
+        source.chmod(0o755)  # the gateways' users must be able to read the directory
         records = source / "records"
         records.mkdir()
         records.chmod(0o1777)

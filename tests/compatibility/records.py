@@ -42,7 +42,7 @@ def fill_history(archive: Archive) -> None:
 
 
 def read_history(archive: Archive) -> dict[str, Any]:
-    """Return all that a gateway reads of its history."""
+    """Return everything that a gateway reads from its stored history."""
     return {
         "cluster": archive.recorded_cluster(),
         "events": archive.bodies(archive.headers()),

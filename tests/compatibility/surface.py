@@ -72,7 +72,7 @@ MODULES = (
     "firewall.rules",
     "firewall.check",
 )
-#: Signs what the examples hold.
+#: The key that signs the example settings.
 KEY = Key(7, bytes(range(32)))
 OWN = "0a" * 16
 PEER = "0b" * 16
@@ -81,7 +81,7 @@ Lines = Iterator[tuple[str, object]]
 
 
 def surface() -> dict[str, str]:
-    """Return every fact by its name, such as ``option failover --json``."""
+    """Return every entry of the public interface by its name, such as ``option failover --json``."""
     entries: dict[str, str] = {}
     for part in (
         _names,
@@ -133,9 +133,9 @@ def _module(module: ModuleType) -> Lines:
 
 def _class(where: str, kind: type) -> Lines:
     if is_typeddict(kind):
-        return  # it is a plain dictionary at run time
+        return  # a TypedDict is a plain dictionary at run time
     if issubclass(kind, models.Base):
-        return  # its columns are among what is stored
+        return  # a model's columns are listed with the stored data
     if not issubclass(kind, enum.Enum):
         yield from _function(where, kind)
     for name, value in vars(kind).items():
@@ -148,7 +148,7 @@ def _class(where: str, kind: type) -> Lines:
 
 
 def _function(where: str, function: Any) -> Lines:
-    """A new parameter is an addition, unless callers have to give it."""
+    """Describe a function's parameters. A new parameter is compatible unless it is required."""
     parameters = inspect.signature(function).parameters.values()
     needed = [param for param in parameters if param.default is param.empty and not str(param).startswith("*")]
     yield f"{where}() needs", ", ".join(param.name for param in needed)
@@ -159,7 +159,7 @@ def _function(where: str, function: Any) -> Lines:
 
 
 def _programs() -> Lines:
-    """An agent that is still the old one starts these from disk."""
+    """Describe the programs that an agent of the former version starts from disk after an upgrade."""
     for module in pkgutil.walk_packages([str(PACKAGE)], "flask_hsmx_cluster."):
         source = PACKAGE.parent / (module.name.replace(".", "/") + ".py")
         if module.name.endswith(".__main__"):
@@ -302,7 +302,7 @@ def _webhook() -> Lines:
 
 
 def _control() -> Lines:
-    """A web app may be of another version than its agent until it is restarted."""
+    """Describe the control requests. A web app may have another version than its agent until it is restarted."""
     for name, verb in VERBS.items():
         yield f"verb {name}", "changes" if verb.changes else "shows"
         for argument, spec in verb.arguments.items():
@@ -310,7 +310,7 @@ def _control() -> Lines:
 
 
 def _stored() -> Lines:
-    """An older version reads what a newer one has stored, as long as the numbers are the same."""
+    """Describe the stored data. An older version must read it as long as the schema versions are the same."""
     yield "stored node store", models.SCHEMA_VERSION
     for table in models.Base.metadata.tables.values():
         for column in table.columns:
@@ -321,7 +321,7 @@ def _stored() -> Lines:
 
 
 def _settings() -> Lines:
-    """If one byte changes, one version rejects the other's signature."""
+    """Describe the signed settings. If one byte changes, one version rejects the other's signature."""
     for name, settings in examples().items():
         revision = Revision(3, "c" * 64, "", OWN, "gateway-a", WHEN, settings).signed(KEY)
         yield f"settings {name} protocol", settings.protocol
@@ -333,7 +333,7 @@ def _settings() -> Lines:
 
 
 def examples() -> dict[str, Settings]:
-    """Return settings in the oldest form, and with everything that there is."""
+    """Return example settings: in the oldest form, and with every possible setting."""
     nodes = (Node(OWN, "gateway-a"), Node(PEER, "gateway-b"))
     sync = Link(
         "sync",
@@ -395,7 +395,7 @@ def _interface() -> NetworkInterface:
 
 
 def _messages() -> Lines:
-    """Heartbeat, sealed message and pairing, with what is random in them fixed."""
+    """Describe a heartbeat, a sealed message and a pairing, with fixed values instead of random ones."""
     beat = Heartbeat(
         kind=MessageType.BEAT,
         role=Role.ACTIVE,

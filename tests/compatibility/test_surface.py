@@ -24,7 +24,7 @@ from .surface import KEY, examples, surface
 
 RECORDS = Path(__file__).parent
 RELEASED = sorted(RECORDS.glob("released-*.txt"))
-#: Facts whose value is English prose. They must exist, but may be reworded.
+#: Interface entries whose value is English prose. They must exist, but may be reworded.
 PROSE = {"flask_hsmx_cluster.errors.Replaced(message)", "flask_hsmx_cluster.errors.Replaced(remedy)", "webhook.text"}
 #: The explanation in a rule for a table is prose, too.
 WHY = re.compile(r"""why=('[^']*'|"[^"]*")""")
@@ -40,7 +40,7 @@ def present() -> dict[str, str]:
 
 
 def is_kept(name: str, before: str, now: str | None) -> bool:
-    """Return whether callers of a release notice nothing. They may be asked for less than before, never for more."""
+    """Return whether an interface is backward compatible. It may require less of callers, never more."""
     if now is not None and name.endswith(" needs"):
         return set(now.split(", ")) <= {*before.split(", "), ""}
     if now is not None and name in PROSE:
@@ -78,7 +78,7 @@ def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) ->
 
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
 def test_settings_that_a_release_signed_are_valid_and_stay_as_they_are(release: Path) -> None:
-    """The test of the released interfaces covers that this version signs them alike."""
+    """The test of the released interfaces checks that this version signs the settings identically."""
     signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
     assert len(signed) == len(examples())
     for revision_json in signed:
@@ -90,7 +90,7 @@ def test_settings_that_a_release_signed_are_valid_and_stay_as_they_are(release: 
 
 
 def test_the_signed_settings_have_every_kind_of_value() -> None:
-    """A new setting belongs into these examples: its form is as fixed as that of the others once it is released."""
+    """Add each new setting to these examples, because its signed form is fixed once it is released."""
     values_by_field: dict[str, list[object]] = {}
     for settings in examples().values():
         collect_values(settings, values_by_field)

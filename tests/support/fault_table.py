@@ -31,7 +31,7 @@ class Row:
         return f"{self.fault}: page of {self.gateway}"
 
     def differences(self, status: Json) -> list[str]:
-        """Return what a status says against this row."""
+        """Return how a status differs from this row."""
         causes = {alarm["key"] for alarm in alarms.root_causes(status["alarms"])}
         folded = {alarm["key"] for alarm in status["alarms"]} - causes
         button = words.describe_step(status["next_step"], status).removesuffix(" …")

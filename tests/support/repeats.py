@@ -8,5 +8,5 @@ import pytest
 
 
 def thorough_after(count: int, seeds: Sequence[int]) -> list[object]:
-    """Return seeds as parameters of a test, all but the first ones marked as thorough."""
+    """Return seeds as test parameters. All but the first few have the mark ``thorough``."""
     return [*seeds[:count], *(pytest.param(seed, marks=pytest.mark.thorough) for seed in seeds[count:])]

@@ -5,14 +5,16 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-#: A starved machine is given so many times as long: how fast something is, benchmarks tell.
+#: Timeouts are multiplied by this factor for overloaded machines. Only the benchmarks measure speed.
 STARVED = 10
 
 
 def within(seconds: float, condition: Callable[[], object]) -> bool:
-    """Return whether a condition came true. It may ask an agent, which answers 50 times a second.
+    """Wait for a condition, and return whether it came true.
 
-    :param seconds: what it takes at most on a machine that has nothing else to do.
+    It may query an agent, which allows 50 requests a second.
+
+    :param seconds: the timeout on an idle machine.
     """
     end = time.monotonic() + seconds * STARVED
     while not condition():

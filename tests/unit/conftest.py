@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, settings
 
 from .gateways import World, in_memory, without_real_links
 
-# Properties are checked for what they say, not for how fast a noisy machine draws their input.
+# Hypothesis must not fail a test because a busy machine generates its input slowly.
 settings.register_profile("noisy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("noisy machine")
 

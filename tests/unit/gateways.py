@@ -44,7 +44,7 @@ def port(name: str, mac: str, *addresses: str, carrier: bool = True) -> dict[str
 
 
 def settings_of_one(**changes: Any) -> dict[str, Any]:
-    """Settings as an operator enters them on gateway A."""
+    """Return the settings of a one-gateway cluster, as an operator enters them on gateway A."""
     settings: dict[str, Any] = {
         "cluster_id": "",
         "nodes": [{"node_id": "self", "name": ""}],
@@ -66,7 +66,7 @@ ENDS_OF_B = {
 
 @dataclass
 class FakeHeartbeat:
-    """The hot side as far as the cold side can tell: active when it claims, refuses when told to."""
+    """A fake heartbeat loop that becomes active when it claims the role, and refuses settings on demand."""
 
     number: int
     role: str = "standalone"
@@ -170,13 +170,13 @@ class FakeHeartbeat:
         return self.own_ports
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
-        found = [self.stranger] if self.stranger else []
+        macs = [self.stranger] if self.stranger else []
         other = self.other
         if other is not None and other.role == "active" and not self.blind and other.membership is not None:
             vips = other.membership.settings.virtual_ips
             if any(str(vip.address.ip) == address and vip.port == port for vip in vips):
-                found.append(other.mac)
-        return found
+                macs.append(other.mac)
+        return macs
 
     def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
         self.probed.append({port: list(addresses) for port, addresses in wanted.items()})
@@ -197,7 +197,7 @@ class FakeHeartbeat:
 
 
 class FakeHand:
-    """Sets own addresses on the ports of a fake hot side."""
+    """Sets own addresses on the ports of a :class:`FakeHeartbeat`."""
 
     def __init__(self, heartbeat: FakeHeartbeat) -> None:
         self.ports = heartbeat.own_ports
@@ -210,9 +210,9 @@ class FakeHand:
     def add(self, port: str, address: Any) -> None:
         if str(address) == self.refuse:
             raise NetworkError("The kernel refused an address", "Mend it.")
-        there = self._addresses(port)
-        there[:] = [one for one in there if address.version == 4 or ip_interface(one).ip != address.ip]
-        there.append(str(address))
+        addresses = self._addresses(port)
+        addresses[:] = [existing for existing in addresses if address.version == 4 or ip_interface(existing).ip != address.ip]
+        addresses.append(str(address))
         self.acts.append(f"+{address}@{port}")
 
     def remove(self, port: str, address: Any) -> None:
@@ -221,7 +221,7 @@ class FakeHand:
             self.acts.append(f"-{address}@{port}")
 
     def _addresses(self, port: str) -> list[str]:
-        return next(one["addresses"] for one in self.ports if one["name"] == port)  # type: ignore[no-any-return]
+        return next(entry["addresses"] for entry in self.ports if entry["name"] == port)  # type: ignore[no-any-return]
 
 
 class Operator:
@@ -268,7 +268,7 @@ Tap = Callable[[str, str, Callable[[], bytes]], bytes]
 
 
 class World:
-    """Gateways A and B and the wire between them; C may come later.
+    """A simulated network with gateways A and B. Gateway C may be added later.
 
     :param links: replicators, by gateway; without one a gateway's database is never shared.
     :param proofs: False leaves out the proofs that need a periodic job: the state disk's and the other gateway's.
@@ -344,10 +344,10 @@ class World:
     def edited(self, name: str, **advanced: int) -> dict[str, Any]:
         """Change advanced settings on a gateway."""
         service = self.gateways[name].service
-        found = service.settings()
-        settings = found["settings"]
+        current = service.settings()
+        settings = current["settings"]
         settings["advanced"].update(advanced)
-        return service.propose(settings, found["revision"])
+        return service.propose(settings, current["revision"])
 
     def answer_from(self, address: str) -> bytes:
         """Deliver the message posted last to gateway A as if it had come from another address."""
@@ -355,7 +355,7 @@ class World:
         return base64.b64decode(self.a.service.peer(message, address)["message"])
 
     def _at(self, address: str) -> str | None:
-        """Return which gateway has an address: the active one the virtual IPs."""
+        """Return the gateway that has an address. The active gateway has the virtual IPs."""
         if address.endswith(".100"):
             active = (name for name, gateway in self.gateways.items() if gateway.heartbeat.role == "active")
             return next(active, None)
@@ -385,7 +385,7 @@ class World:
 
 @contextmanager
 def full_disk(store: NodeStore) -> Iterator[None]:
-    """Let a node store be read, and refuse whatever is to be written."""
+    """Make every write to a node store fail, while reads still work."""
 
     def refuse(on: bool) -> None:
         with store.file._engine.connect() as connection:
@@ -397,7 +397,7 @@ def full_disk(store: NodeStore) -> Iterator[None]:
 
 
 class HeardWindow:
-    """Stands for :class:`preflight.EchoWindow` where there are no real links."""
+    """Replaces :class:`flask_hsmx_cluster.settings.checks.EchoWindow` where there are no real links."""
 
     unheard: set[str] = set()
 
@@ -414,7 +414,7 @@ class HeardWindow:
 
 @contextmanager
 def in_memory() -> Iterator[Path]:
-    """A directory without a disk below it: the tests need the order of writes, not their slowness."""
+    """Provide a directory in memory, so that synced writes are fast."""
     with tempfile.TemporaryDirectory(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None) as path:
         yield Path(path)
 
@@ -428,7 +428,7 @@ def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.firewall.port_probes.reachable", lambda route, port: "")
     monkeypatch.setattr(
         "flask_hsmx_cluster.membership.introduction.host_key", lambda files: ""
-    )  # both are this machine
+    )  # both gateways run on this machine
 
 
 def deliver(gateway: Gateway) -> str | None:
@@ -436,7 +436,7 @@ def deliver(gateway: Gateway) -> str | None:
 
 
 def hold_s(gateway: Gateway) -> int:
-    """What the hot side has in force; also says that store and hot side agree."""
+    """Return the hold time that the heartbeat has applied, and assert that the store agrees."""
     membership = gateway.heartbeat.membership
     revision_state = gateway.store.revision_state()
     assert membership is not None
@@ -447,7 +447,7 @@ def hold_s(gateway: Gateway) -> int:
 
 
 class Stop:
-    """The author's agent dies at its n-th message of a change."""
+    """Crashes the agent that makes a settings change, at its n-th message."""
 
     class Died(BaseException):
         pass

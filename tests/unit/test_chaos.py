@@ -45,7 +45,7 @@ def first(number: int, seed: int = 7) -> list[Episode]:
 
 
 def good(kind: str = "power_off", on: str = "active") -> Record:
-    """A gateway loses its power at 101 s, the other one has the address 0.15 s later, all is in order at 112 s."""
+    """Return a record without violations: power loss at 101 s, takeover 0.15 s later, recovery at 112 s."""
     record = Record()
     record.begin("episode 3", 100, 113)
     record.add(FAULT, kind, 101, 105, gateway="a", on=on, amount=0.5, refused="")
@@ -62,7 +62,7 @@ def good(kind: str = "power_off", on: str = "active") -> Record:
 
 
 def still(kind: str, on: str = "active") -> Record:
-    """The same time, in which gateway a stays active and nothing is missed."""
+    """Return a record of the same period, in which gateway a stays active without an outage."""
     record = Record()
     record.begin("episode 3", 100, 113)
     record.add(FAULT, kind, 101, 105, gateway="a" if on == "active" else "b", on=on, amount=0.5, refused="")
@@ -78,7 +78,7 @@ def broken(record: Record) -> list[str]:
     return [violation.invariant for violation in judge(record).violations]
 
 
-# What is drawn from a seed
+# Fault schedules
 
 
 def test_a_seed_gives_the_same_faults_each_time_and_another_seed_others() -> None:
@@ -96,11 +96,11 @@ def test_overlapping_faults_hit_different_parts() -> None:
     mixed = [episode for episode in first(600) if len(episode.faults) > 1]
     assert {len(episode.faults) for episode in mixed} == {2, 3}
     for episode in mixed:
-        for one, other in itertools.combinations(episode.faults, 2):
-            assert not one.struck & other.struck, episode
+        for earlier, other in itertools.combinations(episode.faults, 2):
+            assert not earlier.struck & other.struck, episode
         assert not any(KINDS[fault.kind].single for fault in episode.faults)
-        for one, other in itertools.pairwise(episode.faults):
-            assert other.after_s <= one.after_s + one.lasts_s
+        for earlier, other in itertools.pairwise(episode.faults):
+            assert other.after_s <= earlier.after_s + earlier.lasts_s
 
 
 def test_only_the_wanted_kinds_are_drawn() -> None:
@@ -108,18 +108,19 @@ def test_only_the_wanted_kinds_are_drawn() -> None:
     assert [episode.case for episode in drawn] == ["loss"] * 5
 
 
-# What is seen
+# Observations
 
 
 def test_an_outage_is_what_the_control_answered_and_the_virtual_ip_did_not() -> None:
     gaps = Gaps(0.004)
-    for number, at in enumerate((10.0, 10.004, 10.1)):  # late questions tell of nothing, if they are answered
+    for number, at in enumerate((10.0, 10.004, 10.1)):  # a late ping is no outage if it is answered
         gaps.asked(number, at)
         gaps.control(number)
         assert gaps.answered(number, at + 0.001) == ([["seen", 10.001]] if number == 0 else [])
     for number, at in enumerate((10.11, 10.12, 10.2, 10.25, 10.3), 3):
         gaps.asked(number, at)
-        if at not in (10.11, 10.3):  # nobody answered the first and the last one: that was the machine
+        # The control address also missed the first and the last ping, so the machine caused those.
+        if at not in (10.11, 10.3):
             gaps.control(number)
     gaps.asked(8, 10.31)
     assert gaps.answered(8, 10.311) == [["gap", 10.12, 10.254], ["seen", 10.311]]
@@ -150,7 +151,7 @@ def test_addresses_of_a_powered_off_gateway_do_not_count() -> None:
     assert without([Interval(1, 2)], [Interval(0, float("inf"))]) == []
 
 
-# What is judged
+# Invariants
 
 
 def test_every_kind_of_fault_has_a_bound_and_an_injector() -> None:
@@ -212,11 +213,11 @@ def test_with_an_arbiter_both_may_serve_only_while_it_is_unreachable(
 
 
 def test_the_overlap_bound_depends_on_the_arbiter_mode() -> None:
-    for arbiter, found in ((ArbiterUse.NONE, []), (ArbiterUse.REQUIRED, ["two_holders"])):
+    for arbiter, expected in ((ArbiterUse.NONE, []), (ArbiterUse.REQUIRED, ["two_holders"])):
         record = good("partition", on="both")
         record.begin("episode 3", 100, 113, arbiter=arbiter)
         record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105)
-        assert broken(record) == found
+        assert broken(record) == expected
 
 
 def test_an_outage_beyond_its_bound_is_reported() -> None:
@@ -229,9 +230,9 @@ def test_an_outage_beyond_its_bound_is_reported() -> None:
 def test_a_loss_of_power_may_cost_more_only_where_a_stall_is_remembered(patience_ms: int | None, most_ms: int) -> None:
     record = good()
     record.spans = [span for span in record.spans if not span.lane.startswith(ROLE)]
-    said = {} if patience_ms is None else {"patience_ms": patience_ms}
+    details = {} if patience_ms is None else {"patience_ms": patience_ms}
     for gateway in "ab":
-        record.add(lane(ROLE, gateway), "passive", 99, 100, **said)
+        record.add(lane(ROLE, gateway), "passive", 99, 100, **details)
     assert most_ms - 1000 <= judge(record).bound.none_ms < most_ms
     assert judge(record).case == ("power_off_after_stall" if patience_ms != 0 else "power_off")
 
@@ -242,7 +243,7 @@ def test_a_loss_of_power_may_cost_more_only_where_a_stall_is_remembered(patience
 )
 def test_a_gateway_that_answers_and_takes_no_writes_is_reported(kind: str, on: str, most_s: float) -> None:
     record = still(kind, on)
-    record.add(NO_WRITE, "gap", 99, 101 + most_s - 0.2)  # what was before the fault does not count
+    record.add(NO_WRITE, "gap", 99, 101 + most_s - 0.2)  # observations before the fault do not count
     assert broken(record) == []
     record.add(NO_WRITE, "gap", 105, 105 + most_s)
     assert broken(record) == ["no_write"]
@@ -366,7 +367,7 @@ def test_a_term_that_falls_is_reported() -> None:
     record = good()
     record.add(lane(ROLE, "b"), "active", 113, 114, term=4)
     assert broken(record) == ["term"]
-    assert [one.invariant for one in judge(good(), {"a": 4, "b": 6}).violations] == ["term"]
+    assert [violation.invariant for violation in judge(good(), {"a": 4, "b": 6}).violations] == ["term"]
     assert highest_terms(good()) == {"a": 4, "b": 5}
 
 
@@ -381,7 +382,7 @@ def test_faults_that_sever_every_wire_together_are_allowed_two_holders() -> None
     assert bound(["pull_sync", "isolated"]).two_ms == bound(["kill_web", "isolated"]).two_ms < 100
 
 
-# What is kept and drawn
+# Record files and pictures
 
 
 def test_a_record_survives_a_file_and_an_unfinished_line(tmp_path: Path) -> None:
@@ -391,9 +392,9 @@ def test_a_record_survives_a_file_and_an_unfinished_line(tmp_path: Path) -> None
     good("kill_agent").append_to(path)
     with path.open("a") as file:
         file.write('{"lane": "epi')
-    found = list(read(path))
-    assert [record.spans for record in found] == [good().spans, good("kill_agent").spans]
-    assert len(numbered(found)) == 2
+    records = list(read(path))
+    assert [record.spans for record in records] == [good().spans, good("kill_agent").spans]
+    assert len(numbered(records)) == 2
 
 
 def test_the_timeline_picture_is_valid_and_names_the_violation() -> None:

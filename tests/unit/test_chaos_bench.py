@@ -24,8 +24,8 @@ def test_the_longest_times_stand_beside_their_bounds(tmp_path: Path) -> None:
     for case, none_ms in (("power_off", 130), ("power_off", 170), ("power_off_after_stall", 1900)):
         results.add({f"two_holders_{case}": 0, f"none_{case}": none_ms, f"no_write_{case}": none_ms + 50, "faults": 1})
     (_, *rows) = chaos.beside_bounds(results).splitlines()
-    for row, stalled, found in zip(rows, (False, True), (("2", 170), ("1", 1900)), strict=True):
+    for row, stalled, expected in zip(rows, (False, True), (("2", 170), ("1", 1900)), strict=True):
         allowed = bound(["power_off"], stalled=stalled)
-        number, none_ms = found
+        number, none_ms = expected
         times = [f"{none_ms}", f"{allowed.none_ms:.0f}", f"{none_ms + 50}", f"{allowed.no_write_ms:.0f}"]
         assert row.split()[1:] == [number, "0", "0", *times]

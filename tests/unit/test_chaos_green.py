@@ -81,7 +81,7 @@ def test_load_excuses_only_what_it_can_cause(key: str, busy: bool, stalled: bool
 def test_150_episodes_cover_every_kind_on_each_gateway() -> None:
     episodes = draw_episodes(seed=3, count=150)
     assert {(each.kind, each.side) for each in episodes} == {
-        (name, side) for name, kind in KINDS.items() for side in kind.sides
+        (name, role) for name, kind in KINDS.items() for role in kind.sides
     }
     assert all(each.wan in KINDS[each.kind].wans for each in episodes)
     assert {each.wan for each in episodes} == {"shared", "own"}

@@ -29,7 +29,7 @@ def is_core(module):
 
 
 def is_feature(module):
-    """A program that ``python -m`` starts is assembly: it may load the other features' parts."""
+    """Return whether a module belongs to a feature. Programs for ``python -m`` do not: they may load any feature."""
     is_program = module.endswith(".__main__") or module == "network.announce"
     return folder_of(module) in FEATURE_FOLDERS and not is_program
 
@@ -52,7 +52,7 @@ def test_a_feature_imports_only_the_core_and_the_features_before_it():
 
 
 def test_no_folders_import_each_other():
-    """At every depth, folders that lie side by side form no cycle."""
+    """Sibling folders form no import cycle, at any depth."""
     graph = defaultdict(set)
     for module, imported in IMPORTS:
         source = module.split(".")[:-1]

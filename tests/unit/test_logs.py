@@ -38,9 +38,9 @@ raise ValueError("sixth")
 
 def said(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
     read, write = os.pipe()
-    found = os.fstat(write)
+    pipe_stat = os.fstat(write)
     stream = (
-        f"{found.st_dev}:{found.st_ino}" if logs_to_journal else "1:2"
+        f"{pipe_stat.st_dev}:{pipe_stat.st_ino}" if logs_to_journal else "1:2"
     )  # inherited, but standard error was redirected
     environment = {**os.environ, "JOURNAL_STREAM": stream}
     with os.fdopen(read) as output:

@@ -29,7 +29,8 @@ def loads(module):
 
 
 def process_of(module):
-    if module in ("core.rpc.worker", "core.node.api") or module.endswith("__init__"):  # both ends use these
+    # Both the sender and the receiver import these.
+    if module in ("core.rpc.worker", "core.node.api") or module.endswith("__init__"):
         return None
     return next((process for process, names in PROCESSES.items() if names & set(module.split("."))), None)
 

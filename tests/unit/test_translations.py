@@ -36,19 +36,19 @@ def placeholders(text):
 @pytest.mark.parametrize("language", TRANSLATED)
 def test_a_catalog_has_all_texts_and_no_others(language):
     wanted = {forms[0] for forms in texts()}
-    found = messages(language).keys()
-    assert not wanted - found, UPDATE
-    assert not found - wanted, UPDATE
+    catalog_keys = messages(language).keys()
+    assert not wanted - catalog_keys, UPDATE
+    assert not catalog_keys - wanted, UPDATE
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
 def test_a_translation_takes_the_values_of_its_text(language):
     for forms in texts():
-        found = messages(language)[forms[0]]
-        assert len(found) == len(forms) and placeholders(found[-1]) == placeholders(forms[-1]), forms
-        assert placeholders(found[0]) <= placeholders("".join(forms)), forms
+        translated = messages(language)[forms[0]]
+        assert len(translated) == len(forms) and placeholders(translated[-1]) == placeholders(forms[-1]), forms
+        assert placeholders(translated[0]) <= placeholders("".join(forms)), forms
         if "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", forms[0]):
-            assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(found)), forms
+            assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(translated)), forms
 
 
 def test_alarms_events_and_errors_have_marked_texts():
@@ -56,10 +56,10 @@ def test_alarms_events_and_errors_have_marked_texts():
     for path in PACKAGE.rglob("*.py"):
         name = str(path.relative_to(PACKAGE))
         for called, call in () if ENGLISH.search(name) else calls(path):
-            shown = [call.args[index] for index in SHOWN.get(called, ()) if index < len(call.args)]
+            text_arguments = [call.args[index] for index in SHOWN.get(called, ()) if index < len(call.args)]
             keys = call.args[: MARKERS.get(called, 0)]
-            if any(isinstance(text, ast.JoinedStr) for text in shown + keys) or any(
-                " " in literal for text in shown for literal in literals(text)
+            if any(isinstance(text, ast.JoinedStr) for text in text_arguments + keys) or any(
+                " " in literal for text in text_arguments for literal in literals(text)
             ):
                 bare.append(f"{name}:{call.lineno}")
     assert not bare
@@ -70,8 +70,8 @@ def test_templates_have_no_unmarked_words():
     for path in PACKAGE.rglob("*.html"):
         html = "".join(node.data for node in Environment().parse(path.read_text()).find_all(nodes.TemplateData))
         text = re.sub(r"<(code|pre)\b.*?</\1>|<[^>]*>", " ", html, flags=re.DOTALL)
-        if words := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):
-            bare[path.name] = words
+        if matches := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):
+            bare[path.name] = matches
     assert not bare
 
 

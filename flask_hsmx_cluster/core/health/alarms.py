@@ -11,7 +11,7 @@ from .status import AlarmStatus
 
 #: Stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
-#: The keys of alarms that report what an operator does on purpose. Nobody is notified of them.
+#: The keys of alarms that report deliberate operator actions. They cause no notification.
 PLANNED = frozenset({"maintenance", "restart"})
 #: An alarm is sent only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
 OUTLIVE_DELAY_S = 30.0
@@ -26,7 +26,7 @@ class AlarmJson(TypedDict):
 
 
 class Alarm(NamedTuple):
-    """One condition. ``severity`` is ``warning`` or ``critical``."""
+    """An alarm condition. ``severity`` is ``warning`` or ``critical``."""
 
     key: str
     severity: str

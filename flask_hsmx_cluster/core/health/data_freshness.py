@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class DataFreshness:
-    """This gateway's data compared with the peer's.
+    """How up to date this gateway's data is, compared with the peer's.
 
     :param followed: the peer was the one that wrote last, as far as this one knows.
     :param behind: this gateway serves although the peer's data may be newer.

@@ -9,7 +9,7 @@ from ..values import named, one_of
 
 @named("Event")
 class EventJson(TypedDict):
-    """``at`` is a time in ISO 8601, ``node`` the gateway's name, and ``user`` whoever caused the event."""
+    """An event as JSON. ``at`` is in ISO 8601, ``node`` is the gateway's name, and ``user`` caused the event."""
 
     id: int
     at: str

@@ -39,7 +39,7 @@ MIN_ALARM_AGE_S = 4.0
 
 
 def event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
-    """Write an event to the log. Begin and end of an alarm are written by :class:`AlarmLog` only, with the remedy."""
+    """Write an event to the log. Only :class:`AlarmLog` logs the start and end of an alarm, with its remedy."""
     if not kind.startswith("alarm_"):
         log.log(event_level(kind, severity, text), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else "")
 
@@ -65,7 +65,7 @@ class AlarmLog:
         self._raised: dict[str, _LoggedAlarm] = {}
 
     def update(self, raised: Iterable[AlarmStatus], now: float) -> None:
-        """Take note of all alarms that there are, as the verb ``status`` shows them.
+        """Log the changes in the current alarms, which are given in their status form.
 
         :param now: boot time, s.
         """

@@ -9,7 +9,7 @@ from ..values import named
 
 @named("Port")
 class PortJson(TypedDict):
-    """``addresses`` holds own addresses only. ``leased`` are those of them that come from DHCP or SLAAC."""
+    """A network port as JSON. ``addresses`` has only own addresses; ``leased`` has those from DHCP or SLAAC."""
 
     name: str
     mac: str

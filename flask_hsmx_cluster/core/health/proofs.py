@@ -10,15 +10,15 @@ from ..i18n.sentence import Sentence
 from ..values import between, write
 from .status import ProofState, ProofStatus, ReadinessStatus
 
-#: An observation counts for this long, unless its part states another age, s.
+#: Default maximum age of a valid check result, s.
 MAX_AGE_S = 30.0
-#: A failover on request waits this long for the proofs, s.
+#: How long a requested failover waits for the readiness checks, s.
 READY_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True)
 class Proof:
-    """The last observation of one part that a failover depends on.
+    """The latest check result of one component that a failover needs.
 
     :param key: names the part for programs, such as ``files_portal``. It is unique on its gateway.
     :param subject: names the part for people, such as "Directory portal".
@@ -46,7 +46,7 @@ class Proof:
 
 @dataclass(frozen=True)
 class Evidence:
-    """One line of the list: a proof with its state.
+    """One line of the readiness list: a check result with its state.
 
     :param gateway: the name of the gateway that observed it; empty for what both know from their heartbeats.
     :param age_s: time since the observation; None if there has been none.
@@ -60,13 +60,13 @@ class Evidence:
     age_s: Annotated[float, between(0, 1e10)] | None
 
     def reason(self) -> str:
-        """Return the text with the name of the gateway that it speaks of."""
+        """Return the text, prefixed with the name of the gateway that it is about."""
         return Sentence("%(name)s: %(fault)s", name=self.gateway, fault=self.text) if self.gateway else self.text
 
 
 @dataclass(frozen=True)
 class Readiness:
-    """The answer to "Would a failover work now?". It is yes only if every line is proven."""
+    """Whether a failover would work now. That requires every check to have passed."""
 
     evidence: Sequence[Evidence]
 

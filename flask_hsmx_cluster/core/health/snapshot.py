@@ -48,7 +48,7 @@ class CommitStatus(TypedDict):
 
 
 class Snapshot(TypedDict):
-    """``arbiter`` is the arbiter's last reply in the pending decision."""
+    """The heartbeat loop's state. ``arbiter`` is the arbiter's last reply in the pending decision."""
 
     node: RoleStatus
     peer: PeerStatus | None
@@ -64,7 +64,7 @@ class Snapshot(TypedDict):
 
 
 class Summary(TypedDict):
-    """The part of the status that notifications need. ``alarms`` holds those that are worth one."""
+    """The part of the status that notifications need. ``alarms`` has only the alarms to notify about."""
 
     node: RoleStatus
     peer: PeerStatus | None

@@ -13,10 +13,10 @@ from ..values import named
 
 Content = TypeVar("Content")
 _Parameters = ParamSpec("_Parameters")
-#: Gateways whose takeovers are counted; each replacement adds one.
+#: Maximum number of gateways whose takeovers are counted. Each replacement adds a gateway.
 MAX_GATEWAYS = 1000
 RoleName = Literal["standalone", "passive", "active"]
-#: The role of a peer that is not heard is unknown.
+#: The role of a silent peer is unknown.
 PeerRoleName = Literal["standalone", "passive", "active", "unknown"]
 ProofState = Literal["proven", "failed", "unknown"]
 
@@ -68,7 +68,7 @@ class PeerStatus(TypedDict):
 
 
 class ActiveStatus(TypedDict):
-    """The active gateway. ``since_s`` is None while the other gateway has not said it."""
+    """The active gateway. ``since_s`` is None until the peer has reported it."""
 
     id: str
     name: str
@@ -157,14 +157,14 @@ class JobStatus(TypedDict):
 
 
 class FailoverResult(TypedDict):
-    """``to`` is the name of the gateway that is active now."""
+    """The result of a failover. ``to`` is the name of the gateway that is active now."""
 
     took_ms: float
     to: str
 
 
 class TrialRevision(TypedDict):
-    """A revision of the settings that was saved on trial."""
+    """A revision of the settings that was saved on trial, so it is reverted unless confirmed."""
 
     revision: int
     returns_to: int
@@ -172,7 +172,10 @@ class TrialRevision(TypedDict):
 
 
 class UnconfirmedRevision(TrialRevision):
-    """``moves_back`` maps each address that a revert would remove to its replacement."""
+    """A revision that awaits confirmation.
+
+    ``moves_back`` maps each address that a revert removes to its replacement.
+    """
 
     left_s: float
     within_s: int

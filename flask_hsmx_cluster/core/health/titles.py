@@ -2,7 +2,7 @@
 
 from ..i18n.sentence import Sentence
 
-#: By the kind of the event.
+#: The title of each kind of event.
 EVENT_TITLES = {
     "active": Sentence("Became active"),
     "passive": Sentence("Became passive"),
@@ -44,7 +44,7 @@ EVENT_TITLES = {
     "store_repaired": Sentence("Node store reset"),
     "sysctl_restored": Sentence("Kernel settings restored"),
 }
-#: By the key of the alarm.
+#: The title of each alarm key.
 ALARM_TITLES = {
     "peer": Sentence("other gateway unreachable"),
     "clone": Sentence("cloned gateway"),

@@ -12,7 +12,7 @@ _NAMES_BY_ALARM: dict[str, str] = {}
 
 
 class Topic:
-    """A page that helps with some alarms, or an action to take next. A feature's ``api.py`` declares it.
+    """A page that helps with some alarms, or a suggested next action. A feature's ``api.py`` declares it.
 
     :param name: what ``next_step`` of the status calls it.
     :param label: the text of the link to its page.
@@ -32,7 +32,7 @@ class Topic:
         self.add_alarms(*alarms)
 
     def add_alarms(self, *prefixes: str) -> None:
-        """Lead the alarms whose keys begin with one of these words to this topic."""
+        """Assign this topic to the alarms whose keys begin with one of these words."""
         _NAMES_BY_ALARM.update(dict.fromkeys(prefixes, self.name))
 
 

@@ -12,14 +12,14 @@ from collections.abc import Iterable, Mapping
 from typing import Any, SupportsIndex
 
 _PLACEHOLDER = re.compile(r"%(?:\((\w+)\)s|%)")
-#: Keys are left out of a message that they would make longer than this, bytes: no limit of its readers is reached.
+#: Translation keys are omitted if they would make a message longer than this, bytes. Every reader accepts this size.
 MAX_SIZE = 500_000
 #: Sentences nest this deep at most, and JSON is searched this deep for them.
 MAX_DEPTH = 8
 
 
 class Sentence(str):
-    """An English text that remembers its key and values. A value may be a sentence itself."""
+    """An English text that keeps its translation key and placeholder values. A value may be a sentence itself."""
 
     key: str
     values: dict[str, str]
@@ -39,7 +39,7 @@ class Sentence(str):
 
     def __getitem__(self, index: SupportsIndex | slice) -> str:
         part = super().__getitem__(index)
-        return self if part == self else part  # a limit of length that cuts nothing keeps the key
+        return self if part == self else part  # a text that has not changed keeps its translation key
 
     def strip(self, characters: str | None = None) -> str:
         part = super().strip(characters)
@@ -47,7 +47,7 @@ class Sentence(str):
 
 
 def joined(parts: Iterable[str], separator: str = " ") -> Sentence:
-    """Return texts as one, without the empty ones. Each keeps its key."""
+    """Join the non-empty texts into one. Each part keeps its translation key."""
     values = {f"p{index}": part for index, part in enumerate(filter(None, parts))}
     return Sentence(separator.replace("%", "%%").join(f"%({name})s" for name in values), **values)
 
@@ -58,7 +58,7 @@ def printable_only(text: str, replacement: str = "") -> str:
 
 
 def keys_in(data: object) -> dict[str, Any]:
-    """Return the key and the values of each sentence in JSON-like data, by its English text."""
+    """Return the translation key and values of each sentence in JSON-like data, by its English text."""
     keys = {}
     waiting = [data]
     for item in waiting:
@@ -71,13 +71,13 @@ def keys_in(data: object) -> dict[str, Any]:
 
 
 def with_keys(message: Mapping[str, object]) -> Mapping[str, object]:
-    """Return a message with the keys of its sentences, ready for JSON."""
+    """Return a message with the translation keys of its sentences added, ready for JSON."""
     keyed = {**message, "sentences": keys_in(message)}
     return keyed if keyed["sentences"] and len(json.dumps(keyed, default=str)) <= MAX_SIZE else message
 
 
 def restored(data: Any, keys: object) -> Any:
-    """Return data from JSON with its sentences again. A key that does not spell its text is ignored."""
+    """Turn the texts in JSON data back into sentences. A key that does not produce its text is ignored."""
     if not isinstance(keys, dict):
         return data
     known: dict[str, str] = {}
@@ -92,7 +92,7 @@ def restored(data: Any, keys: object) -> Any:
         return known.get(item, item) if isinstance(item, str) else item
 
     depths: dict[str, int] = {}
-    for text in sorted(keys, key=len):  # a sentence is longer than those in it
+    for text in sorted(keys, key=len):  # shortest first: a sentence is longer than those nested in it
         match keys[text]:
             case [str(key), dict(values)] if _spells(text, key, values):
                 depths[text] = 1 + max((depths.get(value, 0) for value in values.values()), default=0)
@@ -102,7 +102,7 @@ def restored(data: Any, keys: object) -> Any:
 
 
 def _spells(text: str, key: str, values: Mapping[str, Any]) -> bool:
-    """Tell whether key and values make this text, without building a much longer one."""
+    """Return whether a key and its values produce this text, without building a much longer text."""
     names = [name for name in _PLACEHOLDER.findall(key) if name]
     return (
         "%" not in _PLACEHOLDER.sub("", key)

@@ -55,7 +55,7 @@ def local_time(when: When) -> datetime:
 
 
 def format_time(when: When, style: Style = "datetime") -> str:
-    """Return a time as the reader writes it. An unreadable one, as the other gateway may send it, stays as it is."""
+    """Format a time for the user's locale. An invalid time, which the peer may send, is returned unchanged."""
     try:
         return _translator().format_time(local_time(when), style)
     except (ValueError, OverflowError, OSError):

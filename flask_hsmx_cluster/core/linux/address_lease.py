@@ -66,7 +66,7 @@ class SharedAddress:
     """A shared address on a local port, with the prefix length that it gets there.
 
     :param index: interface index of the port, or of its macvlan.
-    :param switched: that device is up only while this gateway holds the address.
+    :param switched: that device is up only while this gateway is assigned the address.
     :param alias: aliases are renewed less often and announced last.
     :param network: the connected network; None for host and link-local addresses.
     :param preferred: the kernel may choose this IPv6 address as a source. The others are deprecated.
@@ -95,7 +95,7 @@ class KernelRefusal:
 
 @dataclass(frozen=True)
 class SharedRoute:
-    """A route that goes with a shared address.
+    """A route that is added and removed together with a shared address.
 
     :param via: the router; None for the shared address's own network.
     :param source: the shared address in the router's network.
@@ -148,7 +148,7 @@ def _is_routed_ipv6(interface: Interface) -> bool:
 
 
 def _can_be_source_for(source: Interface, address: SharedAddress) -> bool:
-    """Return whether a source is in the address's network. For an alias, the same reach is enough."""
+    """Return whether a source address is in the shared address's network. For an alias, the same scope is enough."""
     same_reach = (source.ip in _UNIQUE_LOCAL) == (address.interface.ip in _UNIQUE_LOCAL)
     return address.interface.ip in source.network or (address.alias and same_reach)
 
@@ -184,7 +184,7 @@ class AddressLease:
         self._first = [address.key for address in self.addresses if not address.alias]
         self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
         self._routes = [_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
-        # In reverse order, or the kernel would promote each secondary address in turn.
+        # Delete in reverse order, or the kernel would promote each secondary address in turn.
         self._release = [deleting.build(address) for address in reversed(self.addresses)]
         self._release += [switch_message(index, up=False) for index in self._switched]
         self._no_routes = [_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]

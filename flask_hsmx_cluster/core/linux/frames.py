@@ -98,7 +98,7 @@ class _ScapyProcess:
         self._idle_timer.daemon = True
         self._idle_timer.start()
         answer = ""
-        with suppress(OSError, ValueError):  # it has exited or is exiting
+        with suppress(OSError, ValueError):  # the subprocess has exited or is exiting
             print(line, file=process.stdin, flush=True)
             answer = process.stdout.readline() if process.stdout else ""
         if answer.endswith("\n"):

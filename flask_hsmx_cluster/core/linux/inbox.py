@@ -18,7 +18,7 @@ class Inbox:
         self._poll.register(connection, select.POLLIN)
 
     def take(self, limit: int) -> list[bytes]:
-        """Return at most that many packets."""
+        """Return the pending packets, up to the given number."""
         packets: list[bytes] = []
         for _ in range(limit):
             try:

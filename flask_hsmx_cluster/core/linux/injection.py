@@ -45,7 +45,7 @@ class CannotInject(NetworkError):
 
 
 class Injector:
-    """Not thread-safe.
+    """Injects frames into a device's receive path with traffic control. Not thread-safe.
 
     :raises NetworkError: CAP_NET_RAW is missing.
     """

@@ -59,7 +59,7 @@ def replacement(name: str, body: str) -> str:
     :param body: its chains; empty: the table is removed.
     """
     table = f"table inet {name}"
-    # Declared first, so that there is always one to delete.
+    # The table is declared first, so that deleting it never fails.
     return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
 
 

@@ -34,7 +34,8 @@ FRAMES_PER_TURN = 64
 #: delivers the frames of every VLAN on the cable, with their 802.1Q or 802.1ad tag stripped. These belong to other
 #: networks and are dropped.
 _FILTER = (
-    (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),  # first: on a VLAN's own port, older kernels leave the tag's value behind
+    # Check this first: on a VLAN's own port, older kernels leave the tag's value behind.
+    (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),
     (0x15, 2, 0, 0),  # untagged: go on with the EtherType
     (0x20, 0, 0, _SKF_AD_VLAN_TAG),
     (0x45, 10, 0, 0x0FFF),  # any VLAN but 0, which only carries a priority: drop
@@ -62,7 +63,7 @@ class AddressClaim:
 
 @dataclass(frozen=True, slots=True)
 class OtherFrame:
-    """Any other frame of neighbour traffic; shows that ``mac`` is there."""
+    """Any other frame of neighbour traffic. It shows that ``mac`` is alive."""
 
     mac: bytes
 

@@ -53,7 +53,7 @@ class Port:
 
     @cached_property
     def own_networks(self) -> frozenset[IPv4Network | IPv6Network]:
-        """The networks of its permanent addresses."""
+        """The networks of the port's permanent addresses."""
         return frozenset(address.interface.network for address in self.addresses if address.valid_s is None)
 
 
@@ -97,7 +97,7 @@ def _printable(name: str | bytes) -> str:
 PORT_SYSCTLS = (
     ("arp_ignore", "1"),  # never answer for a port without carrier through another port (hard case ``kernel``)
     ("arp_announce", "2"),
-    ("arp_filter", "0"),  # else only the device with the route to a guest answers
+    ("arp_filter", "0"),  # otherwise only the device with the route to a guest answers ARP
     ("promote_secondaries", "1"),  # an expiring lease must not remove the port's own addresses (hard case ``expiry``)
 )
 

@@ -58,7 +58,7 @@ class Prefix:
 
 @dataclass(frozen=True)
 class Advertisement:
-    """The content of a port's advertisements. ``managed`` and ``other`` are the M and O flags for DHCPv6."""
+    """The content of a port's router advertisements. ``managed`` and ``other`` are the M and O flags for DHCPv6."""
 
     prefixes: tuple[Prefix, ...] = ()
     managed: bool = False
@@ -148,7 +148,7 @@ class AdvertisingSocket:
         self._socket.close()
 
     def listen(self, index: int) -> None:
-        """Join the multicast groups on a port, unless it is missing or has no IPv6."""
+        """Join the router multicast groups on a port, unless the port is missing or has no IPv6."""
         for group in (_ALL_ROUTERS, _ALL_NODES):
             with contextlib.suppress(OSError):
                 self._socket.setsockopt(

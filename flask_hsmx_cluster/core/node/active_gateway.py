@@ -15,7 +15,7 @@ from ..rpc.dispatch import handles
 from . import api
 from .peer import PeerRPC
 
-#: A reply is used for this long, s.
+#: How long the peer's reply is cached, s.
 MAX_REPLY_AGE_S = 60.0
 RETRY_INTERVAL_S = 10.0
 #: How long the status waits for the first reply of a term, s.
@@ -32,7 +32,9 @@ class _TermInfo(NamedTuple):
 
 
 class ActiveGateway:
-    """Describes the active gateway. It asks only while somebody reads the status, so an idle agent does nothing.
+    """Reports which gateway is active, since when and why.
+
+    The peer is queried only while the status is read, so an idle agent does nothing.
 
     :param snapshot: returns the heartbeat's part of the status.
     """
@@ -66,7 +68,7 @@ class ActiveGateway:
         return latest if (latest := self._cached).term == term else info
 
     def _fetch_term_info(self, term: tuple[str, int]) -> None:
-        with suppress(ClusterError):  # it is unreachable, or version 0.1.0
+        with suppress(ClusterError):  # the peer is unreachable, or runs version 0.1.0
             reply = self._rpc.send(api.GetActiveTerm())
             now = boot_time_s()
             with self._lock:

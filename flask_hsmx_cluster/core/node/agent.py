@@ -59,7 +59,7 @@ class Agent:
         self.wake = wake
         self.post = post
         self._parts: dict[type, Any] = dict(parts)
-        #: In the order of their alarms and proofs.
+        #: The order of the managers is the order of their alarms and proofs.
         self.managers: list[Manager] = []
         self.control: Dispatcher[ControlRequest[Any]] = Dispatcher(ControlRequest)
         self.cluster = Cluster(config, store, heartbeat, address_setter)

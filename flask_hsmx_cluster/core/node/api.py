@@ -128,7 +128,7 @@ class RestartAgent(ControlRequest[RestartResult], name="restart", changes=True, 
 
 
 class RepairResult(TypedDict):
-    """``kept`` is the new path of the damaged file."""
+    """The result of a store repair. ``kept`` is the new path of the damaged file."""
 
     kept: str
 
@@ -138,7 +138,7 @@ class RepairStore(ControlRequest[RepairResult], name="repair", changes=True):
 
 
 class RelayedMessage(TypedDict):
-    """``message`` is in base64."""
+    """A relayed message of the peer, encoded in base64."""
 
     message: str
 
@@ -158,13 +158,13 @@ class Ping(PeerRequest[None], name="hello"):
 
 
 class PeerFailOver(PeerRequest[FailoverResult], name="failover", timeout_s=FAILOVER_TIMEOUT_S - 2, repeatable=False):
-    """Have the active gateway fail over."""
+    """Ask the active gateway to fail over."""
 
     force: bool = False
 
 
 class AnnounceAction(PeerRequest[None], name="expect", timeout_s=0.5):
-    """Tell the other gateway who asks for a failover: the heartbeats that carry it out have no room for a name."""
+    """Tell the peer which user requested a failover, because heartbeats have no room for a user name."""
 
     action: str
 
@@ -177,7 +177,7 @@ class AnnounceMaintenance(PeerRequest[None], name="maintenance", timeout_s=1.0):
 
 @dataclass(frozen=True)
 class ActiveTerm:
-    """``term`` is 0 if the gateway is not active."""
+    """The peer's term as the active gateway. ``term`` is 0 if it is not active."""
 
     term: int
     since_s: Annotated[float, between(0, 1e10)]
@@ -190,7 +190,7 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
 
 @dataclass(frozen=True)
 class ProofReport:
-    """A gateway's proofs, for the other one.
+    """A gateway's readiness check results (proofs), as sent to its peer.
 
     :param role: and ``term``: the proofs count only while the heartbeats name the same.
     :param takeovers: the known counts by node id.
@@ -206,4 +206,4 @@ class ProofReport:
 
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):
-    """Ask what the other gateway has observed of the parts that a failover depends on."""
+    """Request the peer's readiness check results (proofs)."""

@@ -40,7 +40,7 @@ class PeerAddressListener(Protocol):
     """Learns from which addresses the other gateway will send, before its packets arrive."""
 
     def follow_settings(self, coming: RevisionState | None) -> None:
-        """The settings in force have changed, or these are about to be applied."""
+        """Called when the applied settings have changed, or new settings are about to be applied."""
 
     def expect_addresses(self, addresses: Sequence[str]) -> None:
         """The other gateway is about to probe from addresses that are in no settings yet."""
@@ -58,24 +58,24 @@ class Cluster:
         self._config = config
         self._store = store
         self._heartbeat = heartbeat
-        #: Held while heads are read, changed and stored; never while the other gateway is asked.
+        #: Locked while the revision state is read, changed and stored; never during a request to the peer.
         self.state_lock = threading.RLock()
         self._change_lock = threading.Lock()
         self._own = OwnAddresses(config.state_dir, store.record, config.own_addresses == "host", setter)
         self.address_listeners: list[PeerAddressListener] = []
-        #: True on a machine that is not the one on which the store was written: it stays out of the cluster.
+        #: True if the store was written on another machine. This gateway then stays out of the cluster.
         self.foreign = False
-        self._copied = False  # like ``foreign``, but also outside of a cluster
+        self._copied = False  # like ``foreign``, but also true for a standalone gateway
         #: Kinds of links that drop large packets while another one carries them.
         self.avoided: frozenset[str] = frozenset()
 
     # -- identity ---------------------------------------------------------------------------------------------
 
     def identify(self) -> None:
-        """Find out whether this machine is the one that the node store belongs to."""
+        """Check whether the node store was written on this machine."""
         former = self.foreign
         self._copied = not self._store.identify(self.machine_id(), self._macs())
-        # An agent may have run in the firmware image. That matters only for a cluster member.
+        # The store may come from an agent that ran in the firmware image. That matters only for a cluster member.
         member = self._store.revision_state() is not None or self._store.joining() is not None
         self.foreign = self._copied and member
         if self.foreign and not former:
@@ -92,7 +92,7 @@ class Cluster:
             self.renew_identity()
 
     def renew_identity(self) -> None:
-        """Give this gateway another node id; it is in no cluster."""
+        """Give this standalone gateway a new node id."""
         self._store.reset_identity(self.machine_id(), self._macs())
         self.foreign = self._copied = False
 
@@ -157,9 +157,10 @@ class Cluster:
         return revision_state.applied.settings.peer_of(self.node_id) is not None
 
     def is_peer_address(self, address: str, loopback: bool = True) -> bool:
-        """Return whether requests of the other gateway may come from here: its link addresses in the settings in
-        force, here or there, or in those that are being agreed. A web server on this machine that hands requests on
-        counts too, unless ``loopback`` is False.
+        """Return whether an address may be the source of the peer's requests.
+
+        Accepted are the peer's link addresses in the settings that either gateway has applied, or in a prepared
+        revision. A reverse proxy on this machine is accepted too, unless ``loopback`` is False.
         """
         try:
             asker = ip_address(address)
@@ -182,9 +183,9 @@ class Cluster:
         )
 
     def best_first(self, kinds: Iterable[str], paths: Iterable[PathStatus]) -> list[str]:
-        """Return kinds of links in the order in which to try them: sound ones, MTU black holes, silent ones.
+        """Return the link kinds, best first: healthy links, links that drop large packets, silent links.
 
-        :param paths: the heartbeat's, as its snapshot has them.
+        :param paths: the heartbeat paths from the snapshot.
         """
         living = {path["kind"] for path in paths if path["state"] == "up"}
         return sorted(kinds, key=lambda kind: (kind not in living, kind in self.avoided))
@@ -194,7 +195,7 @@ class Cluster:
         return self._heartbeat.role
 
     def signing_key(self) -> Key:
-        """Return the key that signs."""
+        """Return the cluster key that signs messages."""
         keys = self._store.keys()
         if not keys:
             raise RequestRefused(
@@ -204,7 +205,7 @@ class Cluster:
 
     @property
     def replaced(self) -> bool:
-        """Whether the cluster has gone on without this gateway: its own key is a retired one."""
+        """Whether this gateway was replaced in its cluster, which makes its cluster key a retired key."""
         return not self.foreign and self._retired(self._store.keys())
 
     def _retired(self, keys: Sequence[Key]) -> bool:
@@ -234,9 +235,9 @@ class Cluster:
 
     @contextmanager
     def change(self) -> Iterator[None]:
-        """Let one change of settings or membership at a time begin on this gateway.
+        """Hold the lock that allows one change of settings or membership at a time.
 
-        :raises RequestRefused: another one is under way.
+        :raises RequestRefused: another change is in progress.
         """
         if not self._change_lock.acquire(timeout=CHANGE_TIMEOUT_S):
             raise RequestRefused(
@@ -278,7 +279,7 @@ class Cluster:
                 self._heartbeat.apply(membership)
 
     def _reapply_shared(self, former: Addresses, present: Addresses) -> None:
-        """Apply shared addresses again: they are host addresses only while an own address is in their network."""
+        """Reapply the shared addresses, because their prefix lengths depend on this gateway's own addresses."""
         membership = self.membership()
         changed = {port for port, addresses in present.items() if addresses != former.get(port)}
         if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
@@ -299,7 +300,7 @@ class Cluster:
             )
 
     def dissolve(self) -> None:
-        """Release everything and forget the cluster. If the kernel or the disk refuses, all is as before.
+        """Release all shared addresses and forget the cluster. After a kernel or disk error, nothing has changed.
 
         :raises ClusterError: why it was refused.
         """
@@ -310,23 +311,23 @@ class Cluster:
         except BaseException:
             self._restore(former)
             raise
-        self.restore_own_addresses()  # they stay; it is noted that no cluster states them any more
+        self.restore_own_addresses()  # the addresses stay, but are recorded as no longer managed by a cluster
         for listener in self.address_listeners:
             listener.follow_settings(None)
 
     def withdraw(self) -> None:
-        """Release everything, as the cluster goes on without this gateway. It stays out until it has left."""
-        self._heartbeat.apply(None)  # before a disk, or a change that is under way, is waited for
+        """Release all shared addresses because this gateway was replaced. It stays excluded until it leaves."""
+        self._heartbeat.apply(None)  # release first: the disk or a running change may cause a wait
         with self.state_lock:
             if self.replaced:
                 return
             self._heartbeat.apply(None)
             self._store.retire_own_keys()
-        found = Replaced()
-        self._store.record("was_replaced", "critical", found.message, [found.remedy])
+        replaced = Replaced()
+        self._store.record("was_replaced", "critical", replaced.message, [replaced.remedy])
 
     def restore_own_addresses(self) -> str:
-        """Bring this gateway's own addresses in line with the settings in force; return what was done, in words."""
+        """Set this gateway's own addresses from the applied settings, and return a description of the result."""
         with self.state_lock:
             revision_state = self.revision_state()
             settings = revision_state.applied.settings if revision_state else None
@@ -335,10 +336,10 @@ class Cluster:
             )
 
     def resume(self) -> None:
-        """Drop a revision that an interrupted change left prepared.
+        """Drop a prepared revision that an interrupted change has left behind.
 
-        Its author applies first, so it is either in force nowhere, or the next synchronisation brings it. If the store
-        cannot be written, the next change drops it.
+        The author of a revision applies it first. So either no gateway has applied it, or the next synchronisation
+        fetches it. If the store cannot be written, the next change drops the revision.
         """
         with self.state_lock:
             revision_state = self.revision_state()
@@ -362,6 +363,6 @@ class Cluster:
 
 
 def new_key(former: Sequence[Key] = ()) -> Key:
-    """Return a fresh cluster key with an id that no former one has."""
+    """Return a new cluster key whose id differs from those of the former keys."""
     used = {key.key_id for key in former}
     return Key(next(number for number in range(1, 256) if number not in used), secrets.token_bytes(32))

@@ -44,9 +44,9 @@ DRAIN_TIMEOUT_S = 0.5
 MAX_WAITING = 64
 #: Concurrent requests.
 MAX_CONCURRENT = 12
-#: Of these, relayed messages from the network: a flood must not lock out the operator.
+#: How many concurrent requests may be relayed from the network. A flood must not lock out the operator.
 MAX_RELAYED = 4
-#: Of these, requests that may wait long for the peer or a database: fewer than the peer's MAX_RELAYED.
+#: How many concurrent requests may wait long for the peer or a database; fewer than the peer's MAX_RELAYED.
 MAX_SLOW_REQUESTS = 3
 #: Token bucket per user id and source: requests per second, and burst size.
 RATE_PER_S = 50.0
@@ -96,7 +96,7 @@ class ControlServer:
             fresh = self._path.with_name(".new")  # nobody connects before mode and group are right
             fresh.unlink(missing_ok=True)
             listener.bind(str(fresh))
-            with suppress(PermissionError):  # not a member of that group: the socket keeps our own
+            with suppress(PermissionError):  # the agent is not in that group: the socket keeps the agent's group
                 os.chown(fresh, -1, fresh.parent.stat().st_gid)
             fresh.chmod(_MODE)
             listener.listen(MAX_WAITING)
@@ -142,7 +142,7 @@ class ControlServer:
             except OSError as error:
                 self._free_slots.release()
                 if error.errno not in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
-                    return  # stopped
+                    return  # the server was stopped
                 time.sleep(0.1)
                 continue
             threading.Thread(target=self._serve, args=(connection,), name="control request", daemon=True).start()
@@ -154,7 +154,8 @@ class ControlServer:
                 _send(connection, answer)
                 _drain(connection)
         except LoopEnded:
-            pass  # no answer, as if the agent had exited: callers of version 0.1 then wait for the next agent, too
+            # Send no answer, as if the agent had exited. Clients of version 0.1 then also wait for the next agent..
+            pass
         except OSError as error:
             log.debug("A caller of the control socket has gone: %s", error)
         finally:
@@ -218,7 +219,6 @@ class _Source(Enum):
 
 
 class _TokenBucket:
-    """A token bucket."""
 
     def __init__(self, now: float) -> None:
         self._tokens = BURST
@@ -262,7 +262,7 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
     if _continue_line(connection, line, FAST_READ_TIMEOUT_S):
         return bytes(line)
     if not slow.acquire(blocking=False):
-        connection.shutdown(socket.SHUT_RD)  # nothing more is read, so nothing is waited for
+        connection.shutdown(socket.SHUT_RD)  # this input is not read further, so do not wait for it
         raise RequestRefused(
             Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
         )
@@ -302,7 +302,7 @@ def _uid_of(connection: socket.socket) -> int:
 
 def _send(connection: socket.socket, answer: Mapping[str, object]) -> None:
     line = json.dumps(with_keys(answer)).encode() + b"\n"
-    if len(line) > MAX_LINE:  # its caller would read no further
+    if len(line) > MAX_LINE:  # the client would not read a longer line
         error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))
         log.error("An answer of %d bytes was not sent", len(line))
         line = json.dumps({"ok": False, "error": error.as_dict()}).encode() + b"\n"

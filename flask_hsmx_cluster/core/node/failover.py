@@ -87,13 +87,13 @@ class FailoverManager(Manager):
         return self._move_role(request.force)
 
     def hand_over(self) -> FailoverResult:
-        """Fail over as a step of a procedure that has its own checks, such as leaving."""
+        """Fail over without the readiness checks, for procedures that have their own, such as leaving."""
         self._check_handover()
         self._prepare_handover()
         return self._move_role(force=False)
 
     def _prepare_failover(self, force: bool) -> None:
-        """Require the proofs, and let files and rows arrive while this gateway still serves."""
+        """Require readiness, and wait for pending files and rows to reach the peer while this gateway is still active."""
         self._readiness.require_reachable_peer()  # the other checks would name only the effects of a silent gateway
         self._check_handover()
         if force:
@@ -113,7 +113,7 @@ class FailoverManager(Manager):
             for manager in self._managers:
                 manager.prepare_handover()
         except RequestRefused:
-            self._readiness.require_healthy_peer()  # a dead gateway is not slow
+            self._readiness.require_healthy_peer()  # if the peer has died, report that instead of a slow peer
             raise
 
     def _move_role(self, force: bool) -> FailoverResult:
@@ -124,7 +124,7 @@ class FailoverManager(Manager):
 
     @handles(api.TakeOver)
     def take_over(self, request: api.TakeOver) -> api.TakeoverResult:
-        """End the wait for a gateway that is not heard but may still serve."""
+        """Become active without waiting longer for a silent peer that may still be active."""
         operator = request.by.strip()
         if not operator:
             raise RequestRefused(Sentence("A name is missing."), Sentence("Enter your name. It is recorded."))
@@ -177,7 +177,7 @@ class FailoverManager(Manager):
 def announce_failover(rpc: PeerRPC) -> None:
     """Tell the other gateway which user asks for the coming failover."""
     if user.current():
-        with suppress(ClusterError):  # the failover matters more than the name
+        with suppress(ClusterError):  # the failover goes ahead even if the user's name is not delivered
             rpc.send(api.AnnounceAction(action="failover"))
 
 

@@ -13,7 +13,7 @@ from ..store.store import NodeStore
 from . import api
 from .peer import PeerRPC
 
-#: Characters of one list of events; JSON may need twice as much.
+#: Maximum size of one list of events, characters. Its JSON may be twice as long.
 MAX_EVENTS_SIZE = 200_000
 
 
@@ -33,7 +33,7 @@ class NodeHandlers:
         size = 0
         for count, event in enumerate(events):
             size += len(event["text"]) + sum(map(len, event["evidence"])) + 200
-            if size > MAX_EVENTS_SIZE:  # the reply is one line of bounded length; the caller asks on with `before`
+            if size > MAX_EVENTS_SIZE:  # the reply's length is limited; the client gets the next page with `before`
                 return {"events": events[:count]}
         return {"events": events}
 
@@ -53,7 +53,7 @@ class NodeHandlers:
 
     @handles(api.Ping)
     def ping(self) -> None:
-        """The reply itself is what the other gateway asks for."""
+        """Return an empty reply, which shows the peer that this agent is alive."""
 
     @handles(api.AnnounceAction)
     def expect_action(self, request: api.AnnounceAction) -> None:

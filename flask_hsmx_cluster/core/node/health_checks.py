@@ -25,16 +25,16 @@ DISK_JOB = "check the disk"
 DISK_INTERVAL_S = 5.0
 DATABASE_JOB = "check the database"
 DATABASE_INTERVAL_S = 1.0
-#: Less free space than this in the state directory or the database's is ill health, bytes.
+#: The gateway is unhealthy if the state or database directory has less free space than this, bytes.
 MIN_DISK_FREE = 50 * 1024 * 1024
-#: A database that has not answered by then counts as ill, s.
+#: Timeout of the database probe, s.
 DATABASE_TIMEOUT_S = 2.0
 #: PostgreSQL's SSLRequest (protocol manual, 55.7): answered with one byte, before any login.
 _SSL_REQUEST = struct.pack("!II", 8, 80877103)
 
 
 class HealthChecks(Manager):
-    """Runs both checks, and reports their results to the decision core.
+    """Checks the disk and the database, and reports the results to the decision core.
 
     :param managers: all managers of the agent.
     """
@@ -69,9 +69,9 @@ class HealthChecks(Manager):
 
 
 def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
-    """Return whether a disk below one of these directories is nearly full, and the state of the fullest in words.
+    """Return whether the disk of any of these directories is nearly full, and a description of the fullest disk.
 
-    A directory that this user may not look at does not count.
+    Directories that this user cannot access are skipped.
     """
     free = []
     for directory in directories:
@@ -82,20 +82,20 @@ def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
 
 
 def database_is_silent(url: str) -> tuple[bool, str]:
-    """Return whether the host's PostgreSQL does not answer, and its state in words.
+    """Return whether the host's PostgreSQL fails to answer, and a description of its state.
 
-    It is asked whether it speaks TLS: that takes no credentials, no session and no driver (7 MB in the agent).
-    A database that is no server, such as SQLite, is never silent.
+    The probe is an SSLRequest, which needs no credentials, session or driver (7 MB in the agent). A database without a
+    server, such as SQLite, always passes.
     """
     try:
-        found = make_url(url)
+        parsed_url = make_url(url)
     except ArgumentError:
         return True, Sentence("its URL is invalid")
-    if not found.drivername.startswith("postgresql"):
-        return False, Sentence("%(driver)s is not a database server", driver=found.drivername)
-    host = found.query.get("host") or found.host or "/var/run/postgresql"
+    if not parsed_url.drivername.startswith("postgresql"):
+        return False, Sentence("%(driver)s is not a database server", driver=parsed_url.drivername)
+    host = parsed_url.query.get("host") or parsed_url.host or "/var/run/postgresql"
     host = host if isinstance(host, str) else host[0]
-    port = found.port or 5432
+    port = parsed_url.port or 5432
     try:
         with _connect(host, port) as connection:
             connection.sendall(_SSL_REQUEST)

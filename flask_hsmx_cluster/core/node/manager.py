@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 W = TypeVar("W", bound=WorkerProcess)
 #: How long a starting agent waits for a worker, s. It must adopt its addresses before their lease ends.
 START_TIMEOUT_S = 1.0
-#: Period of a job that the configuration leaves without work, s. Waking a job costs more than most jobs do.
+#: Interval of a job that has no work in this configuration, s. Waking a job costs more than most jobs do.
 DORMANT_S = 60.0
 
 
@@ -37,7 +37,7 @@ class Manager:
     # -- life cycle and jobs ----------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Get ready before the gateway can become active."""
+        """Initialise the feature before the gateway can become active."""
 
     def cancel(self) -> None:
         """Cancel work that would delay the agent's exit."""
@@ -47,7 +47,7 @@ class Manager:
         return {}
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
-        """Hand over the jobs. Override this for jobs that begin later."""
+        """Register the jobs with the scheduler. Override this for jobs that start later."""
         schedule(self.periodic_jobs())
 
     def wake_condition(self) -> object:
@@ -55,7 +55,7 @@ class Manager:
         return None
 
     def notice_role(self) -> None:
-        """This gateway has become active or passive."""
+        """Called when this gateway has become active or passive."""
 
     def notice_leave(self) -> None:
         """This gateway has left its cluster. Clean up at once: the agent may be stopped next."""
@@ -70,7 +70,7 @@ class Manager:
         return True
 
     def prepare_handover(self) -> None:
-        """Do what shortens the handover. Raise :class:`.RequestRefused` if it would lose something."""
+        """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
 
     def failback_obstacle(self) -> str:
         """Return why the preferred gateway must not take over now; empty if it may."""
@@ -87,7 +87,10 @@ class Manager:
         return ""
 
     def declarations(self) -> Iterable[str]:
-        """Return in words what the firmware declares. The passive gateway must declare all that the active one does."""
+        """Describe each item that the firmware declares.
+
+        The passive gateway must declare all items of the active one.
+        """
         return ()
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
@@ -102,18 +105,21 @@ class Manager:
 
     @cached_property
     def registry(self) -> AlarmRegistry:
-        """By default it records no events. A manager that sets a recording one updates it from its jobs."""
+        """The alarm registry, which by default records no events.
+
+        A manager that sets a recording registry updates it from its jobs.
+        """
         return AlarmRegistry()
 
     def alarms(self) -> Iterable[Alarm]:
-        """Return the alarm conditions that hold now."""
+        """Return the alarm conditions that are present now."""
         return self.registry.raised()
 
     def proofs(self) -> Iterable[Proof]:
-        """Return what this gateway last observed of each part that a failover depends on. It never waits.
+        """Return the latest check result of each component that a failover needs, without waiting.
 
-        The passive gateway proves its own parts. Either gateway may prove what flows between the two. A fault that
-        only the active gateway has is an alarm, because a failover would cure it.
+        The passive gateway checks its own components. Either gateway may check the replication between the two. A fault
+        that only the active gateway has is an alarm instead, because a failover would cure it.
         """
         return ()
 
@@ -155,7 +161,7 @@ class WorkerManager(Manager, Generic[W]):
 
     @contextmanager
     def _setting_up(self) -> Iterator[None]:
-        """Hold the lock, and keep a failure as the problem to show."""
+        """Hold the worker's lock, and record a failure for the status."""
         with self._lock:
             try:
                 yield

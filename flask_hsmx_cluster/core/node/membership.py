@@ -19,7 +19,7 @@ RETRIED = Sentence("The agent retries automatically every few seconds.")
 
 
 class MembershipManager(Manager):
-    """Knows why a member of a cluster takes no part in it.
+    """Resumes the cluster membership at start, and reports why this gateway is excluded from its cluster.
 
     :param managers: all managers of the agent.
     :param wake: runs a job now.
@@ -62,7 +62,7 @@ class MembershipManager(Manager):
 
     def _start_managers(self) -> None:
         self._cluster.resume()
-        self._cluster.restore_own_addresses()  # before sockets bind to them
+        self._cluster.restore_own_addresses()  # the addresses must exist before sockets bind to them
         for manager in self._managers:
             manager.start()
 
@@ -74,7 +74,7 @@ class MembershipManager(Manager):
             return "stays out: this gateway was replaced"
         if not cluster.foreign and not self._apply_error:
             return "in force"
-        with cluster.change():  # nobody gives this machine another identity meanwhile
+        with cluster.change():  # the lock prevents a change of identity meanwhile
             was_foreign = cluster.foreign
             cluster.identify()
             if cluster.foreign:
@@ -101,13 +101,16 @@ class MembershipManager(Manager):
                     self._wake(job)
 
     def exclusion(self, role: str) -> ClusterError | None:
-        """Return why this gateway takes no part in the cluster that it is in; None if it does, or is in none."""
+        """Return why this gateway is excluded from its cluster; None if it takes part, or is standalone."""
         if role != "standalone" or self._cluster.revision_state() is None:
             return None
         return Replaced() if self._cluster.replaced else self._apply_error
 
     def excluded_for_s(self) -> float:
-        """A gateway is replaced at any time. The other causes are there from the agent's start."""
+        """Return how long this gateway has been excluded, s.
+
+        Causes other than a replacement date from the agent's start.
+        """
         now = boot_time_s()
         return self.registry.age_s("replaced", now) if self._cluster.replaced else now - self.started_at
 

@@ -38,14 +38,14 @@ _ALREADY_GONE_ERRORS = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 log = logging.getLogger(__name__)
 FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
-#: Former addresses of a port that are remembered.
+#: Maximum number of former addresses that are remembered per port.
 MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
 #: Polling period while waiting for the firmware, s.
 POLL_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
-#: Takes kind, severity, text and evidence of an event.
+#: A function that records an event from its kind, severity, text and evidence.
 Record = Callable[[str, str, str, Sequence[str]], None]
 
 
@@ -63,7 +63,7 @@ class KernelAddressSetter:
         return {name: _permanent_addresses(port) for name, port in self._ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
-        """Set an address; it outlives others of its subnet (hard case ``expiry``).
+        """Add an address that survives the removal of others in its subnet (hard case ``expiry``).
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
@@ -79,7 +79,7 @@ class KernelAddressSetter:
         self._send([_build_message(kernel_port, address, RTM_NEWADDR)])
 
     def remove(self, port: str, address: Interface) -> None:
-        """Remove an address; one that is not there is no failure.
+        """Remove an address. A missing address is no error.
 
         :raises NetworkError: the kernel refused.
         """
@@ -156,9 +156,9 @@ class WantedAddresses:
 
 
 class OwnAddresses:
-    """Keeps this gateway's own addresses as the settings state them. Its caller holds the lock of the settings.
+    """Keeps this gateway's own IP addresses as configured in the settings. The caller holds the settings lock.
 
-    :param by_host: the firmware sets them; the agent only states them.
+    :param by_host: the firmware sets them; the agent only writes them to a file.
     """
 
     def __init__(
@@ -175,7 +175,7 @@ class OwnAddresses:
     def change(self, wanted: Addresses) -> Iterator[None]:
         """Add the new addresses, let the caller apply the settings, then remove the replaced addresses.
 
-        If the caller fails, all is as before.
+        If the caller fails, the change is rolled back.
 
         :raises NetworkError: the kernel refused a new address.
         :raises ConfigError: the firmware is to set them, and they cannot be written down for it.
@@ -208,7 +208,7 @@ class OwnAddresses:
     def restore(self, wanted: Addresses | None) -> str:
         """Restore the addresses, as after a boot or when a port has appeared. Return the job's result.
 
-        :param wanted: as the settings in force state them; None outside of a cluster, as on a copy of the disk.
+        :param wanted: the addresses in the applied settings; None outside of a cluster, as on a copy of the disk.
         """
         try:
             if wanted is None:
@@ -222,7 +222,7 @@ class OwnAddresses:
             return self._report_failure(error.message)
 
     def leave(self) -> None:
-        """Note that this gateway is in no cluster any more. Its addresses stay as they are."""
+        """Record that this gateway has left its cluster. Its addresses do not change."""
         if self._wanted_state.in_cluster:
             self._save_state(replace(self._wanted_state, in_cluster=False))
 
@@ -260,7 +260,10 @@ class OwnAddresses:
         return added
 
     def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
-        """Remove what was set. It may have replaced the same IPv6 address with another prefix length."""
+        """Remove the added addresses.
+
+        One of them may have replaced the same IPv6 address with another prefix length.
+        """
         if self._by_host:
             self._save_state(former)
         for port, address in added:
@@ -344,7 +347,6 @@ def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list
 
 
 def _addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
-    """Return the addresses to remove."""
     return [
         (port, address)
         for port, addresses in wanted_state.ports.items()
@@ -369,7 +371,7 @@ def _read_file(path: Path) -> WantedAddresses:
 
 
 def _open_nonblocking(path: str, flags: int) -> int:
-    """Open a file; a pipe in its place is not waited for."""
+    """Open a file without blocking, in case it has been replaced by a pipe."""
     return os.open(path, flags | os.O_NONBLOCK)
 
 

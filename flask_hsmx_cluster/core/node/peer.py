@@ -66,7 +66,7 @@ class Recipient:
 
 
 class PeerRPC:
-    """Asks the other agent, and answers it.
+    """Sends requests to the peer's agent, and answers the peer's requests.
 
     :param post: sends bytes to the peer, see :func:`.http_client.post`.
     """
@@ -89,7 +89,7 @@ class PeerRPC:
         self._incarnations: dict[str, bytes] = {}
         self._answered: deque[tuple[bytes, str, bytes]] = deque(
             maxlen=MAX_CACHED_ANSWERS
-        )  # request, from where, answer
+        )  # each entry: request, source address, answer
         #: Refused sealed messages by reason.
         self.refused: Counter[SealProblem] = Counter()
         self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
@@ -121,7 +121,7 @@ class PeerRPC:
             return [by_kind[kind] for kind in cluster.best_first(by_kind, snapshot["paths"])]
 
         candidates = routes(settings)
-        if revision_state.there is not None:  # it takes requests from the link addresses of its own settings
+        if revision_state.there is not None:  # the peer accepts requests from the link addresses in its own settings
             theirs = routes(revision_state.there.settings)
             switched = snapshot["peer"] and snapshot["peer"]["revision"] == revision_state.applied.number
             candidates = [*candidates, *theirs] if switched else [*theirs, *candidates]
@@ -221,7 +221,7 @@ class PeerRPC:
         return answer
 
     def _cached_answer(self, data: bytes, address: str) -> bytes | None:
-        """Return the answer to a request that has come over another link before. Nothing is carried out twice."""
+        """Return the cached answer to a request that already arrived over another link, so that it runs only once."""
         if not self._cluster.is_peer_address(address, loopback=False):
             return None
         return next(
@@ -292,7 +292,7 @@ class PeerRPC:
         return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
 
     def _store_peer_info(self, sender: str, data: Json) -> None:
-        """Store the facts that the peer sends with each message."""
+        """Store the information about itself that the peer sends with each message."""
         info = peer_facts(data.get("facts"))
         if info is not None and info.node_id == sender and self._is_member(sender):
             self._store.note_peer(info)
@@ -309,7 +309,7 @@ def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, P
 
 
 def peer_facts(data: Any) -> PeerInfo | None:
-    """Return facts from their dict form, None if they are malformed."""
+    """Parse the peer's information about itself; None if it is malformed."""
     try:
         return read(PeerInfo, data)
     except ValueError:

@@ -25,7 +25,7 @@ class _Period(NamedTuple):
 
 
 class PeerMaintenance:
-    """Without an announcement, a silent gateway counts as failed."""
+    """Exchanges maintenance announcements with the peer. Without one, a silent peer counts as failed."""
 
     def __init__(self, rpc: PeerRPC) -> None:
         self._rpc = rpc
@@ -37,11 +37,11 @@ class PeerMaintenance:
 
     def announce(self, left_s: int) -> None:
         """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
-        with suppress(ClusterError):  # it is away, or of an earlier version
+        with suppress(ClusterError):  # the peer is unreachable, or runs an older version
             self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
 
     def complete(self, peer: PeerStatus | None) -> PeerStatus | None:
-        """Return the key ``peer`` of the status, in which a silent gateway stays in its announced maintenance."""
+        """Return the ``peer`` part of the status. A silent peer is shown in maintenance if it has announced that."""
         period = self._period
         if period is None:
             return peer

@@ -26,19 +26,19 @@ from .peer import PeerRPC
 from .scheduler import Periodic
 
 JOB = "ask for proofs"
-#: The other gateway is asked this often while nobody reads the list, s.
+#: Interval for polling the peer's proofs while nobody reads the readiness, s.
 POLL_INTERVAL_S = 15.0
-#: A reader causes a new request if the last one is older, s: while the pair is ready, and while it is not.
+#: Reading the readiness refreshes a report older than this, s: while the pair is ready, and while it is not.
 REFRESH_AGE_S = 3.0
 UNREADY_REFRESH_AGE_S = 0.25
-#: An older report of the other gateway proves nothing, s. One request may be lost.
+#: Maximum age of a valid report from the peer, s. This allows for one lost request.
 MAX_REPORT_AGE_S = 40.0
-#: A failover on request waits only for the next heartbeat if the roles forbid it, s.
+#: If the roles forbid a requested failover, it waits only this long for the next heartbeat, s.
 ROLES_TIMEOUT_S = 1.0
 
 
 class _Answer(NamedTuple):
-    """The last report of the other gateway. It is None if that runs a version without proofs."""
+    """The peer's last proof report. The report is None if the peer's version has no proofs."""
 
     node_id: str
     report: api.ProofReport | None
@@ -46,7 +46,7 @@ class _Answer(NamedTuple):
 
 
 class ReadinessManager(Manager):
-    """Keeps the other gateway's proofs current, and builds the list.
+    """Polls the peer's check results (proofs), and evaluates whether a failover would work.
 
     :param managers: all managers of the agent.
     :param wake: runs a job now.
@@ -77,7 +77,7 @@ class ReadinessManager(Manager):
         return {JOB: (POLL_INTERVAL_S, self.ask_peer)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
-        """Return the list without waiting.
+        """Return the failover readiness from the known proofs, without waiting.
 
         :param snapshot: of the heartbeat loop.
         """
@@ -88,11 +88,11 @@ class ReadinessManager(Manager):
         if _is_heard(snapshot["peer"]):
             evidence += self._peer_evidence(snapshot["peer"], now)
         else:
-            self._answer = None  # it may return as another machine
+            self._answer = None  # the peer may come back as another machine
         return Readiness(evidence)
 
     def watch(self, snapshot: Snapshot) -> Readiness:
-        """Return the list for somebody who reads it again wake, and have it renewed meanwhile."""
+        """Return the failover readiness, and refresh the peer's proofs in the background for the next read."""
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
         max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
@@ -102,7 +102,7 @@ class ReadinessManager(Manager):
         return readiness
 
     def require_ready(self) -> None:
-        """Ask the other gateway anew, and wait a moment for what is not proven yet.
+        """Fetch the peer's proofs again, and wait briefly for those that are still unknown.
 
         :raises RequestRefused: a failover would not work.
         """
@@ -110,7 +110,7 @@ class ReadinessManager(Manager):
         while True:
             self.ask_peer()
             if self._failure:
-                self._answer = None  # an earlier report is not good enough for this
+                self._answer = None  # a failover needs a fresh report
             readiness = self.evaluate(self._heartbeat.snapshot())
             unproven = {line.key for line in readiness.evidence if line.state != "proven"}
             if not unproven:
@@ -121,9 +121,9 @@ class ReadinessManager(Manager):
             time.sleep(UNREADY_REFRESH_AGE_S)
 
     def require_reachable_peer(self) -> None:
-        """Refuse a failover, even a forced one, unless the other gateway is heard.
+        """Refuse a failover, even a forced one, unless the peer's heartbeats arrive.
 
-        :raises RequestRefused: it is not.
+        :raises RequestRefused: the peer is silent.
         """
         readiness = self.evaluate(self._heartbeat.snapshot())
         if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
@@ -132,7 +132,7 @@ class ReadinessManager(Manager):
     def require_healthy_peer(self) -> None:
         """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
 
-        :raises RequestRefused: they do.
+        :raises RequestRefused: the peer is silent or has a fault.
         """
         evidence = self.evaluate(self._heartbeat.snapshot()).evidence
         if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
@@ -203,7 +203,7 @@ class ReadinessManager(Manager):
         return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
 
     def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
-        """Yield a failed line if the passive gateway lacks a part of the active one, so that it has no proof of it."""
+        """Yield failed evidence if the passive gateway does not declare a component that the active gateway declares."""
         if report.firmware != self._config.firmware_version:
             return  # an upgrade may remove a part, and needs a failover
         parts = {self._heartbeat.role: self._declarations(), report.role: report.declared}
@@ -217,7 +217,8 @@ class ReadinessManager(Manager):
 def _build_refusal(readiness: Readiness) -> RequestRefused:
     unproven = {line.key for line in readiness.evidence if line.state != "proven"}
     if PEER in unproven:
-        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])  # the rest follows from it
+        # The other failures follow from the peer's failure.
+        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])
         remedy = Sentence("Nothing was changed. Try again when the other gateway is reachable.")
     elif ROLES in unproven:
         remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")

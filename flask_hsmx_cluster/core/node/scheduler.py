@@ -32,18 +32,18 @@ log = logging.getLogger(__name__)
 THREADS = 4
 #: Threads for urgent jobs: all others may be waiting for a stalled database.
 URGENT_THREADS = 6
-#: A job whose period cannot be read, as on a disk that fails, runs again after this time, s.
+#: Retry delay of a job whose interval cannot be read, for example from a failing disk, s.
 FALLBACK_INTERVAL_S = 5.0
 #: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
 COMMON_TICK_S = 5.0
 HEARTBEAT = "heartbeat"
 
 
-#: What a job does; it returns its result in words.
+#: A job's function, which returns a description of its result.
 Work = Callable[[], str | None]
-#: Between the end of a run and the next, s; a function where that depends on whether there is anything to do.
+#: The time between two runs of a job, s, or a function that returns it.
 Period = float | Callable[[], float]
-#: By name.
+#: Interval and function of each job, by name.
 Periodic = dict[str, tuple[Period, Work]]
 
 
@@ -80,12 +80,12 @@ class Jobs:
             job_defaults={"misfire_grace_time": None, "coalesce": True, "max_instances": sys.maxsize},
         )
         self._states: dict[str, JobState] = {}
-        self._lock = threading.Lock()  # held while it is settled when a job runs next, never while one runs
+        self._lock = threading.Lock()  # guards the scheduling of jobs; never locked while a job runs
         self._stopping = False
         self._scheduler.start()
 
     def start_heartbeat(self, run: Callable[[], None], failed: Callable[[], None]) -> None:
-        """Start the one job that paces itself; ``failed`` is called if it ends by an error."""
+        """Start the heartbeat job, which has its own loop. ``failed`` is called if it raises."""
         state = self._states[HEARTBEAT] = JobState(HEARTBEAT, 0.0, lambda: None, result="running")
         state.last_run = boot_time_s()
 
@@ -101,7 +101,7 @@ class Jobs:
         self._scheduler.add_job(run_heartbeat, id=HEARTBEAT, name=HEARTBEAT)
 
     def add_periodic(self, name: str, period_s: Period, work: Work, urgent: bool = False) -> None:
-        """Run ``work`` now and then each ``period_s`` after it has ended; it returns its result in words.
+        """Run ``work`` now, and again ``period_s`` after each run. ``work`` returns a description of its result.
 
         :param urgent: it does not wait for a thread that other jobs use.
         """
@@ -120,14 +120,14 @@ class Jobs:
             self._arm(state, 0.0)
 
     def wake(self, name: str) -> None:
-        """Run a periodic job now rather than at its time; once more if it is running."""
+        """Run a periodic job now. If it is running, run it again afterwards."""
         with self._lock:
             state = self._states.get(name)
             if state is None:
                 return
             if state.next_run is None:
                 state.again = True
-            elif state.next_run > boot_time_s():  # else it waits for a thread already
+            elif state.next_run > boot_time_s():  # otherwise the job is already waiting for a thread
                 self._arm(state, 0.0)
 
     def rearm(self) -> None:
@@ -159,8 +159,8 @@ class Jobs:
     def stop(self) -> None:
         """Stop arming jobs and end the scheduler; running ones are not waited for."""
         self.begin_shutdown()
-        # A shutdown during the scheduler's round loses the job that it has just begun. The pause prevents another
-        # round, and get_jobs() waits for the end of this one.
+        # A shutdown during a scheduler pass loses the job that has just been started. Pausing prevents another pass,
+        # and get_jobs() waits for the current pass to end.
         self._scheduler.pause()
         self._scheduler.get_jobs()
         self._scheduler.shutdown(wait=False)
@@ -173,7 +173,7 @@ class Jobs:
 
     def _run(self, state: JobState) -> None:
         with self._lock:
-            if state.next_run is None:  # it was re-armed while it waited for a thread, and has got two
+            if state.next_run is None:  # the job was re-armed while it waited for a thread, so this run is a duplicate
                 return
             state.last_run = boot_time_s()
             state.next_run = None
@@ -196,12 +196,12 @@ class Jobs:
 
 
 def _align_to_tick(pause_s: float, now: float) -> float:
-    """Return the pause that ends on the common tick nearest to its own end, s."""
+    """Round a delay so that it ends on the nearest common tick, s."""
     if pause_s < COMMON_TICK_S or pause_s % COMMON_TICK_S:
         return pause_s
     return round((now + pause_s) / COMMON_TICK_S) * COMMON_TICK_S - now
 
 
 def _interval_of(state: JobState) -> float:
-    """Return how long a job pauses now, s."""
+    """Return the current interval of a job, s."""
     return state.period_s() if callable(state.period_s) else state.period_s

@@ -18,15 +18,15 @@ from .manager import Manager
 from .scheduler import Periodic
 
 JOB = "write to the state disk"
-#: Time between two test writes, s: while they succeed, and while they fail.
+#: Interval between test writes, s: after a success, and after a failure.
 WRITE_INTERVAL_S = 20.0
 RETRY_INTERVAL_S = 5.0
-#: A disk that has completed no write for this long hangs, s.
+#: The disk counts as hung if no write has completed for this long, s.
 MAX_WRITE_AGE_S = 50.0
 
 
 class StateDiskManager(Manager):
-    """Writes to the state directory now and then."""
+    """Tests periodically that the state directory is writable."""
 
     URGENT_JOBS = (JOB,)
 
@@ -40,14 +40,14 @@ class StateDiskManager(Manager):
         return {JOB: (lambda: WRITE_INTERVAL_S if self._proof.holds else RETRY_INTERVAL_S, self.probe)}
 
     def probe(self) -> str:
-        """Write one block through to the disk."""
+        """Write one block and sync it to the disk."""
         store = self._store.path
         self._write_started_at = boot_time_s()
         try:
             _write_beside(store)
         except OSError as error:
             holds = False
-            error.filename = None  # a random name would make each failure look new
+            error.filename = None  # a random file name in the error would make each failure look new
             text = Sentence("%(path)s cannot be written: %(why)s.", path=store.parent, why=cause_of(error))
         else:
             holds = True
@@ -76,9 +76,9 @@ class StateDiskManager(Manager):
 
 
 def _write_beside(store: Path) -> None:
-    """Write to a nameless file in the store's directory.
+    """Write to an unnamed temporary file in the store's directory.
 
-    :raises OSError: also if the store is gone from there, as below a new mount.
+    :raises OSError: the write failed, or the store's file is missing (a new mount may hide it).
     """
     # Closing any descriptor of the store would release SQLite's lock, so the store is not opened.
     store.stat()

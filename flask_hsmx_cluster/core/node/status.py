@@ -64,7 +64,7 @@ class StatusReporter(Manager):
         self.active_gateway = ActiveGateway(rpc, self._take_snapshot)
 
     def add_provider(self, part: object) -> None:
-        """Take the methods of a part that provide a section."""
+        """Register the methods of an object that provide a status section."""
         for subject, method in marked_methods(part):
             if isinstance(subject, Section):
                 self._providers[subject] = method
@@ -115,7 +115,7 @@ class StatusReporter(Manager):
         }
 
     def _take_snapshot(self) -> Snapshot:
-        """Return the heartbeat's snapshot, with what only the agent knows."""
+        """Return the heartbeat's snapshot, with the values that only the agent knows."""
         snapshot = self._heartbeat.snapshot().copy()
         for manager in self._managers:
             manager.amend_snapshot(snapshot)
@@ -161,7 +161,8 @@ class StatusReporter(Manager):
     def _log_alarms(self) -> str:
         alarms = self._heartbeat.alarms() + self._manager_alarms()
         may_have_cause = len(alarms) > 1 or (alarms and maintenance_left_s(self._store) > 0)
-        if may_have_cause or self._peer_maintenance.is_announced:  # otherwise no snapshot wakes the heartbeat loop
+        # Without alarms to log, take no snapshot: that would wake the heartbeat loop.
+        if may_have_cause or self._peer_maintenance.is_announced:
             alarms = self._explain_alarms(alarms, self._take_snapshot())
         self._alarm_log.update(alarms, boot_time_s())
         return f"{len(alarms)} alarms"

@@ -39,7 +39,7 @@ from .request import VERBS, ControlRequest, Reply, unchecked_reply
 MAX_LINE = 1024 * 1024
 #: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
-#: Most findings kept of a received error, and most characters of each text.
+#: Limits for a received error: the number of findings, and the characters of each text.
 MAX_FINDINGS = 200
 MAX_WORDS = 2000
 
@@ -74,7 +74,8 @@ class ControlClient:
         :raises ClusterError: the agent answered with an error.
         """
         timeout_s = min(VERBS[verb].timeout_s, self._max_timeout_s)
-        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}  # older agents ignore it
+        # Older agents ignore the user.
+        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}
         request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
@@ -126,12 +127,12 @@ def read_json(data: bytes) -> Any:
     """
     text = data.decode(json.detect_encoding(data))  # Windows writes a byte order mark, and UTF-16
     try:
-        found = json.loads(text, parse_constant=_number, parse_float=_number)
+        parsed = json.loads(text, parse_constant=_number, parse_float=_number)
         if "\\u" in text:  # lone surrogates can only arrive as escapes
-            json.dumps(found, ensure_ascii=False).encode()
+            json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
-    return found
+    return parsed
 
 
 def _number(text: str) -> float:
@@ -169,8 +170,8 @@ def error_from_dict(error: dict[str, Any]) -> ClusterError:
     if error.get("code") == DataConflict.code:
         rows = {name: _values(error.get(name)) for name in ("wanted", "present", "base")}
         kind = str(error.get("kind", ""))
-        seen = str(error.get("seen", ""))
-        return DataConflict(message, remedy, kind=kind, seen=seen, **rows)
+        row_token = str(error.get("seen", ""))
+        return DataConflict(message, remedy, kind=kind, seen=row_token, **rows)
     return _ERRORS.get(str(error.get("code")), RequestRefused)(message, remedy)
 
 

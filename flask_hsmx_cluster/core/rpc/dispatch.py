@@ -20,7 +20,7 @@ class UnknownRequest(RequestRefused):
 
 
 class BoundMethod(NamedTuple):
-    """A marked method of one object. Its parameter may be left out if it has no use for it."""
+    """A decorated method, bound to its object. The method may omit its parameter."""
 
     owner: object
     name: str
@@ -32,7 +32,7 @@ class BoundMethod(NamedTuple):
 
 
 def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
-    """Return a decorator that notes what a method is there for; see :func:`marked_methods`."""
+    """Return a decorator that tags a method with a subject, for :func:`marked_methods` to find."""
 
     def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
         setattr(method, _MARKS, (*getattr(method, _MARKS, ()), subject))
@@ -42,7 +42,7 @@ def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_
 
 
 def marked_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
-    """Yield each marked method of an object, with the subject of its mark."""
+    """Yield each tagged method of an object, with its subject."""
     for parent in type(owner).__mro__:
         for name, method in vars(parent).items():
             if inspect.isfunction(method):
@@ -71,7 +71,7 @@ class Dispatcher(Generic[_Channel]):
         self.add(*owners)
 
     def add(self, *owners: object) -> None:
-        """Take the methods of these objects that handle a request of this channel."""
+        """Register the methods of these objects that handle a request of this channel."""
         for owner in owners:
             for declaration, handler in marked_methods(owner):
                 if isinstance(declaration, type) and issubclass(declaration, self._channel):

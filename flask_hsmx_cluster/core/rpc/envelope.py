@@ -28,9 +28,9 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from ..settings.keys import Key
 from .client import MAX_MESSAGE
 
-#: Version of the layout.
+#: Version of the message format.
 VERSION = 1
-#: Requests remembered per incarnation; when they are full, a new incarnation begins.
+#: Size of the replay cache. When it is full, the receiver starts a new incarnation.
 MAX_REMEMBERED = 4096
 NO_INCARNATION = bytes(16)
 _HEADER = struct.Struct("!4sBBB16s16s16s16s")
@@ -39,7 +39,7 @@ _REQUEST = 1
 _ANSWER = 2
 _CHALLENGE = 3
 _TAG = 16
-#: Each message has its own key, so that one nonce serves all.
+#: A constant nonce is safe, because each message has its own key.
 _NONCE = bytes(12)
 
 
@@ -68,7 +68,7 @@ class SealRefused(Exception):
 
 
 class StaleIncarnation(Exception):
-    """The receiver has restarted: seal the request again for this incarnation."""
+    """The receiver has restarted, so the request must be sealed again with its new incarnation id."""
 
     def __init__(self, incarnation: bytes) -> None:
         super().__init__("the other agent has restarted")
@@ -81,7 +81,7 @@ class Request:
 
     :param sender: node id, 32 hex digits.
     :param payload: the plaintext.
-    :param stale: sealed for a former incarnation: answer with a challenge, carry out nothing.
+    :param stale: sealed for a former incarnation: answer with a challenge, and do not execute it.
     """
 
     sender: str
@@ -100,7 +100,7 @@ def seal_request(key: Key, sender: str, receiver: str, incarnation: bytes, paylo
 
 
 def open_answer(data: bytes, request: Request) -> bytes:
-    """Return what the answer to a request says.
+    """Decrypt the answer to a request, and return its payload.
 
     :raises StaleIncarnation: repeat the request for the incarnation given.
     :raises SealRefused: it is not an answer to this request by its receiver.
@@ -137,7 +137,7 @@ def open_retired(data: bytes, keys: Sequence[Key]) -> Request | None:
 
 
 class Receiver:
-    """Opens requests, each once. Thread-safe.
+    """Decrypts and authenticates the peer's requests, and rejects replays. Thread-safe.
 
     :param node_id: this gateway.
     """
@@ -182,7 +182,7 @@ class Receiver:
         return _seal(_ANSWER, request, request.receiver, request.sender, payload)
 
     def seal_challenge(self, request: Request) -> bytes:
-        """Return the answer to a stale request: the present incarnation."""
+        """Return the answer to a stale request, which tells the sender this receiver's current incarnation id."""
         return _seal(_CHALLENGE, request, request.receiver, request.sender, self.incarnation)
 
 

@@ -47,10 +47,10 @@ _TYPE = "application/octet-stream"
 
 @dataclass(frozen=True)
 class PeerRoute:
-    """One way to the peer.
+    """A pair of local and remote address over which the peer can be reached.
 
-    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets
-        leave from the virtual IP after a takeover and the other's firewall drops them.
+    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets leave
+        from the virtual IP after a takeover and the other's firewall drops them.
     :param remote: the peer's address.
     """
 
@@ -75,9 +75,9 @@ def post(
     A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
     the peer may also be busy.
 
-    :param timeout_s: bound of the whole, all routes together, s.
-    :param repeatable: False for a request that must not arrive twice: once it may have been received, no other
-        route is tried.
+    :param timeout_s: total timeout for all routes, s.
+    :param repeatable: False for a request that must not arrive twice: once it may have been received, no other route is
+        tried.
     :param stalled: routes that took a request and were overtaken by another. They are tried last; it is kept up to
         date.
     :raises PeerUnavailable: no route worked, or the answer cannot be used.
@@ -103,7 +103,7 @@ def post(
 
 
 class _Attempts(ExitStack):
-    """One request on its way over several routes. The connections are closed at the end.
+    """The connections of one request over several routes. They are closed at the end.
 
     :ivar waiting: the connections whose answer has not begun, by descriptor.
     :ivar refusal: what was wrong with an answer. The same web app is behind every route.
@@ -134,7 +134,7 @@ class _Attempts(ExitStack):
         except (OSError, http.client.HTTPException) as error:
             self._errors[route] = error
             return False
-        self._errors[route] = TimeoutError()  # unless something comes
+        self._errors[route] = TimeoutError()  # the default error, until an answer arrives
         self.waiting[line.fileno()] = route, connection
         self._selector.register(line, select.POLLIN)
         return True
@@ -144,7 +144,7 @@ class _Attempts(ExitStack):
         while self.waiting and (ready := self._selector.poll(1000 * _left_s(until))):
             self._selector.unregister(ready[0][0])
             route, connection = self.waiting.pop(ready[0][0])
-            # An answer that has begun may stall, too. The next route keeps some time.
+            # An answer may stall after it has begun, so leave some time for the next route.
             end = (until + deadline) / 2
             try:
                 connection.sock.settimeout(_left_s(end))
@@ -157,7 +157,7 @@ class _Attempts(ExitStack):
         return None
 
     def failure(self) -> PeerUnavailable:
-        """Return why there is no answer."""
+        """Return the error that explains why no route has answered."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
         why = joined(
@@ -217,9 +217,9 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
 
 @contextmanager
 def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
-    """Shut a connection down at a time: a socket's timeout is for each read, and an answer may drip.
+    """Shut a connection down at a deadline. A socket timeout applies per read, so it misses a trickling answer.
 
-    :raises TimeoutError: that was necessary.
+    :raises TimeoutError: the deadline has passed.
     """
     timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down, (connection,))
     timer.daemon = True

@@ -78,7 +78,7 @@ class Arguments:
         return type(other) is type(self) and vars(other) == vars(self)
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(vars(self))})"  # no values: one may be a password
+        return f"{type(self).__name__}({', '.join(vars(self))})"  # omit the values, which may include a password
 
     def to_json(self) -> Json:
         """Return the arguments that were given, in their JSON form."""
@@ -152,8 +152,9 @@ class PeerRequest(Request[Reply]):
     def __init_subclass__(
         cls, name: str, timeout_s: float = 5.0, repeatable: bool = True, from_strangers: bool = False
     ) -> None:
-        """
-        :param repeatable: False for what must not be carried out twice.
+        """Declare how the request is sent and accepted.
+
+        :param repeatable: False for a request that must not run twice.
         :param from_strangers: also accepted from a node that knows the cluster key but is not in the settings.
         """
         super().__init_subclass__()

@@ -84,7 +84,7 @@ def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
 
 
 def argument_schema(hint: object, default: object) -> Schema:
-    """Return the schema of an argument. None only stands for an argument that is left out, so REST takes no null."""
+    """Return the JSON Schema of an argument. It excludes null, because None only means an omitted argument."""
     schema = Components().schema_of(hint)
     choices = [choice for choice in schema.get("anyOf", ()) if choice != {"type": "null"}]
     if len(choices) == 1:

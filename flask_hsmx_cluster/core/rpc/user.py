@@ -28,7 +28,7 @@ def current() -> str:
 
 @contextmanager
 def acting(name: object) -> Iterator[None]:
-    """Work on behalf of a user. The name may be untrusted."""
+    """Set the current user for a ``with`` block. The name may be untrusted."""
     token = _current.set(cleaned(name))
     try:
         yield

@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 #: Descriptors of the two sockets and the log level, in a worker's environment.
 DESCRIPTORS = "HSMX_AGENT_FDS"
 LOG_LEVEL = logs.LEVEL
-#: Longest line either way, bytes; a worker sends none that is longer.
+#: Maximum length of a line in either direction, bytes.
 LONGEST_LINE = 4 * 1024 * 1024
 
 
@@ -48,19 +48,19 @@ class AgentSocket:
         self._lock = threading.Lock()
 
     def fileno(self) -> int:
-        """Return the descriptor, to see whether anything has come that was not read."""
+        """Return the socket's file descriptor, to poll for unread messages."""
         return self._socket.fileno()
 
     def read(self) -> dict[str, Any] | None:
         """Return the next message; None when the agent has gone."""
         try:
             line = self._file.readline(LONGEST_LINE)
-        except OSError:  # it ended with answers of ours unread
+        except OSError:  # the agent exited with unread answers
             return None
         return json.loads(line) if line.endswith(b"\n") else None
 
     def write(self, message: Mapping[str, object]) -> None:
-        """Send a message; in place of an answer that is too long for the agent, why there is none."""
+        """Send a message. An answer that is too long for the agent is replaced by an error."""
         line = json.dumps(with_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))

@@ -36,7 +36,7 @@ class GetCommitMode(WorkerRequest[CommitMode], name="is_synchronous"):
 
 
 class LeaseRenewal(TypedDict):
-    """If there was no lease to renew, the worker has promoted instead, and the other keys are present."""
+    """The result of renewing the write lease. Without a lease the worker promotes instead, and sets the other keys."""
 
     renewed: bool
     term: NotRequired[int]
@@ -84,7 +84,7 @@ class CommitModeChange(TypedDict):
 
 
 class SetSynchronous(WorkerRequest[CommitModeChange], name="set_synchronous"):
-    """Let commits wait for the peer, or no longer. A :class:`CommitEvent` reports whether they then do."""
+    """Turn synchronous commits on or off. A :class:`CommitEvent` reports whether commits then wait for the peer."""
 
     on: bool
 
@@ -123,7 +123,7 @@ class SetStage(WorkerRequest[None], name="stage"):
     """Move services and hooks to a stage. It is repeated to feed the worker's watchdog, and gets no reply."""
 
     stage: StageName
-    turn: int  #: counts the changes of stage; a repetition has the same one
+    turn: int  #: counts the stage changes; a repeated request has the same number
     reason: str
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
@@ -174,7 +174,7 @@ class ArbiterReachabilityEvent(TypedDict):
 
     event: Literal["seen"]
     answers: bool
-    text: str  #: why it does not answer
+    text: str  #: why the arbiter does not answer
 
 
 # Type hints are evaluated at first use. A failover must not wait for that.

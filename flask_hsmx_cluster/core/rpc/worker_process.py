@@ -102,7 +102,7 @@ class WorkerProcess:
     # -- for the heartbeat loop -------------------------------------------------------------------------------
 
     def fileno(self) -> int | None:
-        """Return the descriptor on which the loop waits for answers; None while the worker is down."""
+        """Return the descriptor on which the heartbeat loop waits for answers; None while the worker is down."""
         fast = self._fast
         return None if fast is None else fast.fileno()
 
@@ -118,7 +118,7 @@ class WorkerProcess:
         message = {"id": next(self._numbers), "verb": request.wire_name, "at": at, "arguments": request.to_json()}
         try:
             fast.send(json.dumps(message).encode() + b"\n")
-        except OSError:  # it has died, or hangs and its queue is full
+        except OSError:  # the worker has died, or hangs with a full queue
             return False
         return True
 
@@ -159,8 +159,8 @@ class WorkerProcess:
 
         :param timeout_s: instead of the one that the request declares.
         :raises WorkerDown: it does not run, or did not answer in time.
-        :raises RequestRefused: that is too much to ask for.
-        :raises ClusterError: what it answered.
+        :raises RequestRefused: the request is too large.
+        :raises ClusterError: the worker's error.
         """
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
         return unchecked_reply(request, self._exchange(request.wire_name, request.to_json(), timeout_s))
@@ -198,7 +198,7 @@ class WorkerProcess:
                     self.LOOK,
                 ) from None
             except OSError:
-                self._slow = None  # the stream is out of step
+                self._slow = None  # requests and replies are no longer in sync
                 slow.close()
                 raise self.Down(Sentence("%(name)s has stopped.", name=self.NAME), RESTARTS) from None
         finally:

@@ -21,7 +21,7 @@ KINDS = {
 
 
 class Attribution:
-    """Remembers who has just asked for an action. Each expected event gets the name once."""
+    """Remembers which user has just requested an action, so that the resulting events can name that user once."""
 
     def __init__(self) -> None:
         self._expected: dict[str, tuple[str, str, float]] = {}  # by kind: user, action, deadline

@@ -19,7 +19,7 @@ from ..linux.clock import boot_time_s
 from ..logs import Trouble
 
 log = logging.getLogger(__name__)
-#: Jobs that may wait; more are dropped (events) and counted, never waited for.
+#: Maximum length of the queue. Further jobs (events) are dropped and counted, so that the caller never blocks.
 MAX_WAITING = 1000
 #: Retry interval of failed writes, s.
 RETRY_INTERVAL_S = 5.0
@@ -59,7 +59,7 @@ class StoreWriter:
         self._thread.start()
 
     def do(self, job: Callable[[], Any]) -> None:
-        """Queue a job; never blocks."""
+        """Queue a job without blocking."""
         try:
             self._jobs.put_nowait(job)
         except queue.Full:
@@ -71,10 +71,10 @@ class StoreWriter:
         self.do(lambda: self._attempt(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
-        """Queue an event for the log that people read."""
+        """Queue an event for the event log."""
         event_log.event(kind, severity, text, evidence)
         if kind in self._callbacks:
-            self.do(self._callbacks[kind])  # first, because the disk may be slow
+            self.do(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
         self.do(lambda: self.store.store_event(kind, severity, text, list(evidence)))
 
     def when(self, kind: str, call: Callable[[], Any]) -> None:
@@ -90,7 +90,7 @@ class StoreWriter:
         again_at = boot_time_s() + RETRY_INTERVAL_S
         running = True
         while running:
-            if boot_time_s() >= again_at:  # also while busy: a full disk causes many events
+            if boot_time_s() >= again_at:  # retry also while the queue is busy: a full disk causes many events
                 self._retry_failed()
                 again_at = boot_time_s() + RETRY_INTERVAL_S
             try:
@@ -107,7 +107,7 @@ class StoreWriter:
     def _attempt(self, name: str) -> None:
         job = self._until_written.pop(name, None)
         if job is not None and not self._write(job):
-            self._until_written.setdefault(name, job)  # unless a later job has replaced it
+            self._until_written.setdefault(name, job)  # a later job of the same name takes precedence
 
     def _write(self, job: Callable[[], Any]) -> bool:
         try:

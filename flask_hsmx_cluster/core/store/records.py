@@ -27,7 +27,7 @@ _LINE_COLUMNS = {"recipients", "names"}
 
 
 def to_rows(model: type[Row], items: list[Json]) -> list[Row]:
-    """Return the rows of dict forms, which it consumes. A list becomes child rows, or the lines of a text column."""
+    """Convert dicts to ORM rows, consuming the dicts. A list becomes child rows, or the lines of a text column."""
     mapper = class_mapper(model)
     for child, data in product(mapper.relationships, items):
         numbered = [{**item, "position": at} for at, item in enumerate(data.get(child.key, ()))]
@@ -38,7 +38,7 @@ def to_rows(model: type[Row], items: list[Json]) -> list[Row]:
 
 
 def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
-    """Return the dict forms of rows; the inverse of :func:`to_rows`."""
+    """Convert ORM rows to dicts; the inverse of :func:`to_rows`."""
     mapper = class_mapper(model)
     names = [attribute.key for attribute in mapper.attrs if attribute.key not in ("revision", "position")]
     items = [{name: getattr(row, name) for name in names} for row in rows]
@@ -97,7 +97,7 @@ def optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
 
 
 def exists(session: Session, table: Table) -> bool:
-    """Return whether an optional table was made."""
+    """Return whether an optional table exists."""
     return inspect(session.connection()).has_table(table.name)
 
 

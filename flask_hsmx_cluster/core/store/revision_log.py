@@ -28,20 +28,20 @@ class Origin:
 
 
 class RevisionLog:
-    """Reads the revisions that are kept, and stores what is known about them besides their signed content."""
+    """Reads the stored settings revisions, and stores their unsigned metadata."""
 
     def __init__(self, file: StoreFile) -> None:
         self._file = file
 
     def kept_revisions(self, digests: Sequence[str]) -> dict[int, str]:
-        """Return the digests of those revisions that are kept, by number. Of two with one number, the first counts."""
+        """Return the digests of the stored revisions, by number. If two have the same number, the first is used."""
         table = m.SettingsRevision
         with self._file.session() as session:
             numbers = {digest: number for digest, number in session.execute(select(table.digest, table.number))}
         return {numbers[digest]: digest for digest in reversed(digests) if digest in numbers}
 
     def revision(self, digest: str) -> Revision:
-        """Return a revision that is kept."""
+        """Return a stored revision."""
         with self._file.session() as session:
             return self.read(session, digest)
 
@@ -69,7 +69,7 @@ class RevisionLog:
         return self._file.cached(f"origin {digest}", read)
 
     def note_origin(self, digest: str, origin: Origin) -> None:
-        """Store who made a revision, unless that is known already or the revision is not kept."""
+        """Store who made a revision, unless that is already known or the revision is not stored."""
         if origin != Origin() and self.origin(digest) == Origin():
             with self._file.invalidating_session() as session:
                 if session.get(m.SettingsRevision, digest) is not None:
@@ -83,12 +83,12 @@ class RevisionLog:
             insert_optional(session, m.REVISION_ORIGINS, revision=revision.digest, **vars(Origin(user.current())))
 
     def trials(self) -> list[str]:
-        """Return the revisions on trial, each as JSON."""
+        """Return the revisions that were saved on trial (reverted unless confirmed), each as JSON."""
         with self._file.session() as session:
             return [row.trial for row in optional_rows(session, m.SETTINGS_TRIAL)]
 
     def set_trials(self, trials: Sequence[str]) -> None:
-        """Replace the revisions on trial."""
+        """Replace the list of revisions that were saved on trial."""
         with self._file.session() as session:
             self.forget_trials(session)
             for trial in trials:

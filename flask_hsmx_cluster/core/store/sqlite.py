@@ -150,7 +150,8 @@ class StoreFile:
         try:
             yield
         except OperationalError as error:
-            code = getattr(error.orig, "sqlite_errorcode", sqlite3.SQLITE_ERROR)  # no code: invalid UTF-8
+            # An error without a code means invalid UTF-8.
+            code = getattr(error.orig, "sqlite_errorcode", sqlite3.SQLITE_ERROR)
             if code == sqlite3.SQLITE_ERROR:  # a table or column is missing; disk and locks have codes of their own
                 raise damaged(self.path, str(error.orig)) from None
             raise StoreError(
@@ -164,7 +165,7 @@ class StoreFile:
 
     @contextmanager
     def session(self) -> Iterator[Session]:
-        """One transaction: all of it is on disk when the block has ended, or nothing."""
+        """Open a transaction that is on disk when the block ends, or is rolled back."""
         with self.lock, self._errors(), Session(self._engine) as session, session.begin():
             yield session
 
@@ -193,12 +194,12 @@ def _engine(path: Path) -> Engine:
         f"sqlite:///{path}",
         poolclass=StaticPool,
         connect_args={"check_same_thread": False, "timeout": 5},
-        hide_parameters=True,  # of errors: they may be passwords
+        hide_parameters=True,  # errors must not show parameters, which may be passwords
     )
 
     @event.listens_for(engine, "connect")
     def _configure(connection: Any, _record: object) -> None:
-        # exclusive: nobody else opens it, and no file of shared memory has to find space on a full disk
+        # Exclusive locking: no other process opens the store, and a full disk needs no room for a shared-memory file.
         # secure_delete: keys of a cluster that was left must not linger in free pages
         for pragma in (
             "locking_mode = EXCLUSIVE",

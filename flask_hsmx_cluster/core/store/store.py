@@ -162,12 +162,11 @@ class NodeStore:
     # -- identity ---------------------------------------------------------------------------------------------
 
     def identify(self, machine: str, macs: Mapping[str, str]) -> bool:
-        """Return whether the store was written on this machine. A new store is bound to this machine.
+        """Return whether the store was written on this machine.
 
-        False means a cloned or moved disk: another machine id, or not one of the known cards is present any more, or
-        yet. No card present at all (drivers not loaded yet) is no mismatch.
-
-        New cards of a known machine that cannot be written, as on a full disk, are noted another time.
+        A new store is bound to this machine. False means a cloned or moved disk: the machine id differs, or none of the
+        known network cards is present. No cards at all (drivers not loaded yet) is no mismatch. If new cards cannot be
+        stored, as on a full disk, a later call stores them.
 
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
@@ -190,7 +189,7 @@ class NodeStore:
         return True
 
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
-        """Make this machine a gateway of its own, with a new node id and no cluster."""
+        """Give this machine a new node id, and forget its cluster."""
         self.forget_cluster()
         with self.file.invalidating_session() as session:
             session.execute(delete(m.Identity))
@@ -224,7 +223,7 @@ class NodeStore:
     # -- cluster ----------------------------------------------------------------------------------------------
 
     def keys(self) -> tuple[Key, ...]:
-        """Return the cluster's keys; the first signs."""
+        """Return the cluster's keys. The first key signs messages."""
 
         def read(session: Session) -> tuple[Key, ...]:
             rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
@@ -233,7 +232,7 @@ class NodeStore:
         return self.file.cached("keys", read)
 
     def retired_keys(self) -> tuple[Key, ...]:
-        """Return the keys that the cluster had before, newest first. Gateways that were replaced know them still."""
+        """Return the cluster's former keys, newest first. Replaced gateways still use them."""
         return self.file.cached("retired_keys", self._read_retired_keys)
 
     @staticmethod
@@ -337,7 +336,7 @@ class NodeStore:
         self.file.empty_wal()
 
     def joining(self) -> tuple[Revision, str, int] | None:
-        """Return the revision of a join whose last answer is missing, with the address and port to ask."""
+        """Return the revision of an unfinished join, with the peer's address and port."""
 
         def read(session: Session) -> tuple[Revision, str, int] | None:
             row = session.get(m.Joining, 1)
@@ -369,7 +368,7 @@ class NodeStore:
             session.add(m.Peer(id=1, **vars(peer)))
 
     def finish_joining(self, revision_state: RevisionState) -> None:
-        """Apply the agreed settings."""
+        """Store the settings of the agreed join as applied."""
         with self.file.invalidating_session() as session:
             self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
@@ -396,10 +395,13 @@ class NodeStore:
                 session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerInfo) -> None:
-        """Store the information sent with each request. If the write fails, cache them and retry with the next one."""
+        """Store the information that the peer sends with each request.
+
+        After a failed write, cache it and retry next time.
+        """
         with self.file.lock:
             if self.file.cache.get("peer") == peer == self._stored_peer:
-                return  # else each request would cost a write to the disk
+                return  # skip the write, or each request would write to the disk
             try:
                 self._stored_peer = None
                 self.set_peer(peer)

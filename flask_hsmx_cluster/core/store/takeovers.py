@@ -14,7 +14,7 @@ from .records import exists, optional_rows
 
 
 class TakeoverCounts:
-    """The counts of this cluster.
+    """The number of takeovers of each gateway in this cluster.
 
     :param session: opens a transaction of the node store.
     """
@@ -37,7 +37,7 @@ class TakeoverCounts:
         self.merge({node_id: self.counts().get(node_id, 0) + 1})
 
     def merge(self, reported: Mapping[str, int]) -> None:
-        """Keep each count that is higher than the known one. If the write fails, it is kept in memory."""
+        """Adopt each count that is higher than the stored one. If the write fails, the count is kept in memory."""
         if all(count <= self.counts().get(node, 0) for node, count in reported.items()):
             return
         with self._session() as session:

@@ -14,11 +14,11 @@ from ...lab import Gateway, Lab, LabError, form
 from ...machines import Machines
 from .client import LiveClient, Outage
 
-#: How often the gateways are asked, s.
+#: Polling interval of the gateways' status, s.
 POLL_S = 0.25
-#: After this long nothing more is blamed on an action, s.
+#: An outage is attributed to an action for this long, s.
 BLAME_S = 30.0
-#: A gap up to this is the rhythm of asking, not an outage, s.
+#: A gap up to this length comes from the ping interval and is no outage, s.
 RHYTHM_S = 0.015
 MAX_LOG = 60
 
@@ -39,11 +39,11 @@ class Entry:
 
 
 class Refused(Exception):
-    """The action makes no sense now; the message says why."""
+    """The action is not possible now. The message says why."""
 
 
 class Bench:
-    """The lab with its faults, for one person at a time."""
+    """Controls the lab and its faults for the lab page, for one user at a time."""
 
     def __init__(self, lab: Lab, machines: Machines) -> None:
         self.lab = lab
@@ -75,7 +75,7 @@ class Bench:
             thread.join(10)
         self.client.close()
 
-    # What can be done
+    # Actions
 
     def act(self, action: str, name: str = "", cable: str = "") -> None:
         """Carry out an action of the page.
@@ -205,7 +205,7 @@ class Bench:
         threading.Thread(target=work, name="form", daemon=True).start()
 
     def _check_in(self) -> None:
-        """Let a guest come as soon as there is a pair, whoever has formed it."""
+        """Start the simulated guest as soon as the cluster is formed."""
         while self.forming or not all(status and status["readiness"]["ready"] for status in self._status.values()):
             if self._stop.wait(POLL_S):
                 return
@@ -216,7 +216,7 @@ class Bench:
         else:
             self._note(f"The pair got its uplink, and a guest logged in with voucher {guest.voucher}")
 
-    # What there is to see
+    # Status for the page
 
     def snapshot(self) -> dict[str, Any]:
         """Return everything that the page draws."""
@@ -275,7 +275,7 @@ class Bench:
             outages = [entry.outage for entry in own]
             entries = list(self._log)
         for silence in self.client.silences(time.monotonic() - 600):
-            # A silence that followed an action is told there.
+            # A gap that followed an action is shown in that action's entry.
             if not any(each and each.at - 0.5 <= silence.at <= (each.until or each.at + BLAME_S) for each in outages):
                 entries.append(Entry(silence.at, "The client had no answer", "silence", silence))
         return sorted(entries, key=lambda entry: -entry.at)[:14]
@@ -296,7 +296,7 @@ class Bench:
         }
 
     def _blame(self, text: str) -> None:
-        """Log an action, and look for the outage it causes."""
+        """Log an action, and measure the outage that it causes."""
         with self._log_lock:
             self._log.append(Entry(time.monotonic(), text, outage=self.client.watch()))
 

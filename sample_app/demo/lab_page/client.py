@@ -14,14 +14,14 @@ from typing import Any
 
 from ...lab import Lab
 
-#: The client asks this often, s.
+#: Interval between the client's pings, s.
 ASK_INTERVAL_S = 0.005
 #: A column of the chart lasts this long, s, and the chart has this many.
 COLUMN_S = 0.05
 COLUMNS = 600
 #: The probe reports with this delay at most; younger columns are not drawn, s.
 LATE_S = 0.15
-#: A silence this long is worth an entry of its own, s.
+#: A gap of at least this length gets its own log entry, s.
 NOTABLE_S = 0.06
 
 _REPOSITORY = Path(__file__).resolve().parents[3]
@@ -29,7 +29,7 @@ _REPOSITORY = Path(__file__).resolve().parents[3]
 
 @dataclass
 class Outage:
-    """The longest silence around one thing that happened.
+    """The longest gap in the client's replies around one event.
 
     :param at: when it happened, monotonic seconds.
     :param longest_s: longest time between two answers since.
@@ -42,7 +42,7 @@ class Outage:
 
 
 class LiveClient:
-    """Runs two of the lab's probes and keeps the last half minute of what they say."""
+    """Runs two of the lab's probes, and keeps their results of the last 30 s."""
 
     def __init__(self, lab: Lab) -> None:
         self._lock = threading.Lock()
@@ -67,7 +67,7 @@ class LiveClient:
             thread.join(5)
 
     def watch(self) -> Outage:
-        """Start to look for the longest silence from now on; ends the previous look."""
+        """Start measuring the longest gap in replies, and end the previous measurement."""
         now = time.monotonic()
         with self._lock:
             for outage in self._watched:
@@ -80,7 +80,7 @@ class LiveClient:
         return address in self._held[namespace]
 
     def silences(self, since: float) -> list[Outage]:
-        """Return the notable silences that ended after a time."""
+        """Return the significant gaps in replies that ended after a time."""
         with self._lock:
             return [silence for silence in self._silences if silence.until and silence.until > since]
 
@@ -110,7 +110,7 @@ class LiveClient:
         }
 
     def _stretch(self, now: float) -> None:
-        """Count a silence that still goes on."""
+        """Extend the measured outage by a gap that is still going on."""
         assert self._last_answer is not None
         for outage in self._watched:
             if outage.until is None:

@@ -14,7 +14,7 @@ from ...lab import Lab
 from ...machines import Machines
 from .bench import Bench, Refused
 
-#: What the page's own requests carry; another site's page cannot send it without being asked for leave first.
+#: A header that the page's own requests carry. Another site cannot send it without a CORS preflight.
 _HEADER = "X-Lab"
 
 
@@ -29,7 +29,7 @@ def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
 
     @app.before_request
     def _only_from_here() -> None:
-        # A foreign name that resolves to 127.0.0.1 must not get in.
+        # Refuse foreign host names that resolve to 127.0.0.1 (DNS rebinding).
         if request.host.rsplit(":", 1)[0] not in ("127.0.0.1", "localhost"):
             abort(403)
         if request.method == "POST" and request.headers.get(_HEADER) != "1":
@@ -66,7 +66,7 @@ def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
 
 
 class LabPage:
-    """The page of a running lab; serves from the moment it is made until ``close``."""
+    """The web page that controls a running lab. It is served until ``close``."""
 
     def __init__(self, lab: Lab, machines: Machines, links: dict[str, str], port: int) -> None:
         logging.getLogger("werkzeug").setLevel(logging.ERROR)

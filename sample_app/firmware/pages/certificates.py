@@ -19,7 +19,7 @@ from . import blueprint
 
 
 class UploadForm(FlaskForm):  # type: ignore[misc]
-    """A certificate from elsewhere."""
+    """The form for uploading a certificate."""
 
     pem = TextAreaField(
         "Certificate, chain and key (PEM)",

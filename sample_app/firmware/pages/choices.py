@@ -8,6 +8,6 @@ import wtforms
 
 
 def titled(options: dict[Any, str]) -> list[Any]:
-    """Return options as this WTForms wants them; from 3.3 on it has a class for them."""
+    """Return choices in the form that the installed WTForms expects. Version 3.3 has a class for them."""
     choice = getattr(wtforms, "SelectChoice", None)
     return [choice(value, title) if choice else (value, title) for value, title in options.items()]

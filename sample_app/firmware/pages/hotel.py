@@ -135,7 +135,7 @@ def portal() -> ResponseReturnValue:
 
 
 def _publish(text: PortalText) -> None:
-    """Write the page that guests get, as a whole: the cluster extension copies it to the other gateway."""
+    """Write the guests' portal page atomically, because the cluster extension copies it to the peer."""
     directory = current_app.config["FIRMWARE_PORTAL_DIR"]
     if directory:
         path = Path(directory, f"{text.language}.html")

@@ -17,7 +17,7 @@ KINDS = {"lan": "LAN", "wan": "WAN", "virtual": "virtual IP", "alias": "IP alias
 
 
 class InterfaceForm(FlaskForm):  # type: ignore[misc]
-    """An address of the plan."""
+    """An address in the firmware's address plan."""
 
     address = StringField("Address", [InputRequired("Enter an address."), Length(max=49)])
     note = StringField("Note", [Length(max=60)])

@@ -19,7 +19,7 @@ TIMEOUT_S = 1.5
 
 @blueprint.route("/network/settings", methods=["GET", "POST"])
 def network_settings() -> ResponseReturnValue:
-    form = FlaskForm()  # only for its protection against forged requests: the fields depend on the ports
+    form = FlaskForm()  # the form is only for the CSRF token: the fields depend on the ports
     ports = network.read_ports()
     requested = _requested_addresses()
     typed = {port.name: request.form.get(f"addresses-{port.name}", "") for port in ports}
@@ -53,7 +53,7 @@ def network_settings() -> ResponseReturnValue:
 
 
 def _reached(ports: list[network.Port]) -> str:
-    """Return the own address that the browser came by; empty if it came by another way."""
+    """Return the own address through which the browser connected; empty if it used another address."""
     host = request.host.rsplit(":", 1)[0].strip("[]")
     return host if any(address.split("/")[0] == host for port in ports for address in port.own) else ""
 
@@ -69,7 +69,7 @@ def _result() -> network.Result | None:
 
 
 def _requested_addresses() -> Mapping[str, tuple[str, ...]]:
-    """Return what the cluster settings say of ports while this gateway is in a cluster: that is changed there only."""
+    """Return the port addresses that the cluster settings manage. They can be changed only in those settings."""
     requested = network.load_requested(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE)
     return requested.ports if requested.in_cluster else {}
 
@@ -86,7 +86,7 @@ def _shown(port: network.Port, saved: network.Settings | None) -> tuple[str, ...
 
 
 def _announce(revision: int) -> None:
-    """Wait a moment for the daemon, then say what became of the settings."""
+    """Wait briefly for the daemon, then tell the user whether the settings were applied."""
     until = time.monotonic() + TIMEOUT_S
     while time.monotonic() < until:
         result = _result()

@@ -99,7 +99,7 @@ class RuleForm(FlaskForm):  # type: ignore[misc]
 
     def validate(self, extra_validators: Any = None) -> bool:
         fine = bool(super().validate(extra_validators))
-        # Here and not in validate_port: an empty optional field is not asked.
+        # This check is not in validate_port, which WTForms skips for an empty optional field.
         has_ports = self.protocol.data != "icmp"
         if not self.port.errors and has_ports != (self.port.data is not None):
             problem = "Enter a port from 1 to 65535." if has_ports else "ICMP has no ports; leave this empty."
@@ -124,11 +124,11 @@ class BackupForm(FlaskForm):  # type: ignore[misc]
 
 
 class ActionForm(FlaskForm):  # type: ignore[misc]
-    """A button: nothing but the protection against forged requests."""
+    """A form that has only a button and a CSRF token."""
 
 
 def _edit(form: Any, row: Base, template: str, **context: Any) -> ResponseReturnValue:
-    """Show a form for a row of its own, and save it."""
+    """Show the form for a table with a single row, and save it."""
     if form.validate_on_submit():
         form.populate_obj(row)
         db.session.commit()
@@ -223,7 +223,7 @@ def add_cluster_rules(version: str) -> ResponseReturnValue:
 
 
 def _cluster_rules(named: str) -> tuple[dict[str, Any] | None, str]:
-    """Return what the cluster says of the firewall, or why it says nothing."""
+    """Return the cluster's firewall report, or why it is unavailable."""
     cluster: HSMXCluster = current_app.extensions["firmware_cluster"]
     try:
         return cluster.firewall(named.replace(",", " ").split()[:8]), ""
@@ -238,7 +238,7 @@ def _rows(told: dict[str, Any], version: str) -> list[FirewallRule]:
 
 
 def _both_versions(told: dict[str, Any], rules: Sequence[FirewallRule]) -> dict[str, list[FirewallRule]]:
-    """Return by kind of firmware the rules of this gateway with the cluster's added."""
+    """Return this gateway's rules plus the cluster's, for each kind of firmware."""
     return {
         kind: [*rules, *firewall_rules.missing(_rows(told, version), rules)]
         for kind, version in firewall_rules.VERSIONS.items()
@@ -308,7 +308,7 @@ def _everything() -> dict[str, list[dict[str, Any]]]:
 
 @blueprint.get("/system/backup/<int:backup_id>")
 def download_backup(backup_id: int) -> ResponseReturnValue:
-    # A backup holds what guests must keep private; looking at pages does not include taking it home.
+    # A backup holds guests' private data, so the permission to view is not enough to download it.
     from . import require_administrator
 
     require_administrator()

@@ -58,7 +58,7 @@ def test_unit_quotes_odd_paths_in_a_home_directory() -> None:
     assert settings["EnvironmentFile"] == ["/etc/env"]
 
 
-#: As 0.1 had people write it.
+#: The hand-written unit from the manual of version 0.1.
 BY_HAND = """[Service]
 User=gateway
 Group=web
@@ -83,7 +83,8 @@ def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
         text = unit.render(machine.site_of(configured, "x:app", []))
         settings = unit.read(text)
         former = unit.read(BY_HAND)
-        assert settings.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]  # the last one counts
+        # The last setting wins.
+        assert settings.pop("Environment") == ["FLASK_APP=old:app MODE=hotel", "FLASK_APP=x:app"]
         assert settings.pop("ReadWritePaths") == ["-/srv/portal", '"-/srv/my disk"']
         assert {key: settings[key] for key in former if key in settings and key != "ExecStart"} == {
             key: value for key, value in former.items() if key not in ("Environment", "ReadWritePaths", "ExecStart")
@@ -107,7 +108,7 @@ def test_custom_agent_user_is_kept(root: Path) -> None:
 def test_settings_missing_from_the_released_unit_are_reported() -> None:
     old = unit.SHIPPED.read_text().replace("ProtectHome=tmpfs", "ProtectHome=yes").replace("KillMode=mixed\n", "")
     assert {key for key, _present, _wanted in unit.differences(old)} == {"KillMode"}
-    # A drop-in comes behind the unit: the last setting counts, and sets add up.
+    # A drop-in is read after the unit: the last setting wins, and lists accumulate.
     assert list(unit.differences(f"{old}\n[Service]\nKillMode=mixed\n")) == []
     more = unit.render(SITE) + "[Service]\nAmbientCapabilities=CAP_NET_BIND_SERVICE\nNice=0\n"
     assert list(unit.differences(more)) == []
@@ -144,7 +145,7 @@ def test_the_app_is_found_from_any_directory(
 
 @pytest.fixture
 def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A machine on which root writes below a directory, and knows no user but its own."""
+    """A fake machine whose root file system is a temporary directory, and which has no other users."""
     for module, name in (
         (unit, "INSTALLED"),
         (machine, "POLKIT"),
@@ -189,20 +190,20 @@ def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
 
 
 def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """usermod gives a user that has processes another shell, but no other home."""
+    """usermod can change the shell of a user with running processes, but not the home."""
     configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     user = mock.Mock(pw_dir="/var/lib/hsmx-cluster", pw_shell="/usr/sbin/nologin")
     monkeypatch.setattr(machine.pwd, "getpwnam", lambda _name: user)
     run = mock.Mock(return_value="")
     machine.Installer(configured, run).install(SITE)
     assert run.call_args_list[0].args == ("usermod", "--shell", "/bin/sh", "hsmx-cluster")
-    user.pw_dir = "/home/hsmx-cluster"  # as version 0.1 had it made
+    user.pw_dir = "/home/hsmx-cluster"  # the home directory of version 0.1
     with pytest.raises(RequestRefused, match="impossible while the agent is running"):
         machine.Installer(configured, run).install(SITE)
 
 
 def test_custom_state_directory_is_created(root: Path) -> None:
-    """systemd makes only those that ``StateDirectory=`` names."""
+    """systemd creates only the directories that ``StateDirectory=`` names."""
     me = pwd.getpwuid(os.getuid()).pw_name
     mine = grp.getgrgid(os.getgid()).gr_name
     former = f"[Service]\nExecStart=x\nUser={me}\nGroup={mine}\n"
@@ -221,7 +222,7 @@ def test_purge_removes_state_and_shared_memory_directories(root: Path, monkeypat
     state_dir = root / "state"
     memory = root / "shm/gateway"
     other = root / "etc"
-    for target in (memory, other):  # the agent's user may let the link lead anywhere
+    for target in (memory, other):  # the agent's user could point the link anywhere
         for directory in (memory, state_dir, other):
             directory.mkdir(parents=True, exist_ok=True)
         (state_dir / "memory").symlink_to(target)
@@ -248,7 +249,7 @@ def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
     assert not state_dir.exists()
 
     NodeStore(state_dir / "node.sqlite").close()
-    installer.uninstall(purge=True)  # it has left
+    installer.uninstall(purge=True)  # the gateway has left its cluster
     assert not state_dir.exists()
 
 

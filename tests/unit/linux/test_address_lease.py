@@ -34,12 +34,12 @@ ROUTE = SharedRoute(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), ip_addr
 
 
 class Kernel:
-    """Takes batches; ``refusals`` are errno values by kind of message, or by address."""
+    """A fake netlink socket. ``refusals`` are errno values by kind of message, or by address."""
 
     def __init__(self) -> None:
         self.batches: list[list[tuple[int, str]]] = []
         self.refusals: dict[int | str, int] = {}
-        self.lifetimes: list[int | None] = []  #: of the last batch with addresses, s
+        self.lifetimes: list[int | None] = []  #: address lifetimes of the last batch, s
 
     def attempt(self, batch: list[bytearray]) -> dict[int, int]:
         new = [kernel_address(memoryview(message)[16:]) for message in batch if message[4] == NEW]
@@ -180,7 +180,7 @@ def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
     )
 
 
-# By which addresses the gateways watch each other
+# The addresses by which the gateways monitor each other
 
 
 def watched(settings: Settings) -> dict[str, list[str]]:

@@ -20,7 +20,7 @@ def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -
 
 
 def test_routed_advertisement_is_no_address_claim() -> None:
-    """It comes with the router's MAC, which can be the other gateway's (RFC 4861: hop limit 255)."""
+    """A routed advertisement has the router's MAC, which may be the peer's (RFC 4861: hop limit 255)."""
     frame = bytearray(build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0])
     frame[21] = 254
     assert not isinstance(parse(bytes(frame)), AddressClaim)

@@ -15,8 +15,8 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
 
     def at(now: float, *keys: str) -> list[float]:
         ages.update([Alarm(key, "warning", str(now)) for key in keys], now)
-        shown = {alarm["key"]: alarm["since_s"] for alarm in ages.as_dicts(now)}
-        return [shown[key] for key in sorted(shown)]
+        ages_by_key = {alarm["key"]: alarm["since_s"] for alarm in ages.as_dicts(now)}
+        return [ages_by_key[key] for key in sorted(ages_by_key)]
 
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
 
@@ -39,18 +39,18 @@ def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
     world.b.service.status()
     now += 7
     status = world.b.service.status()
-    assert {one["key"]: one["since_s"] for one in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
+    assert {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
 
 
 def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
-    hand = ArbiterClient(None)
-    hand.seen(False, "away")
-    hand.since = -1.0
-    hand.seen(None, "its process is started again")
-    hand.seen(False, "away")
-    assert hand.since == -1.0
-    hand.seen(True, "")
-    assert hand.since > 0
+    client = ArbiterClient(None)
+    client.seen(False, "away")
+    client.since = -1.0
+    client.seen(None, "its process is started again")
+    client.seen(False, "away")
+    assert client.since == -1.0
+    client.seen(True, "")
+    assert client.since > 0
 
 
 def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -35,14 +35,14 @@ def test_saved_settings_apply_on_both_gateways(world: World, author: str) -> Non
 
 
 def test_the_peer_is_warned_before_settings_are_applied(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It asks for the former addresses still: that these are silent must not look like a death."""
-    there = world.b.heartbeat
-    seen: list[int] = []
+    """The peer still probes the former addresses, and must not take their silence for a failure."""
+    peer_heartbeat = world.b.heartbeat
+    observed: list[int] = []
     apply = world.a.heartbeat.apply
-    monkeypatch.setattr(world.a.heartbeat, "apply", lambda membership: (seen.append(there.expected), apply(membership)))
+    monkeypatch.setattr(world.a.heartbeat, "apply", lambda membership: (observed.append(peer_heartbeat.expected), apply(membership)))
     world.edited("A", boot_hold_s=7)
-    assert seen
-    assert seen[0] == 1
+    assert observed
+    assert observed[0] == 1
 
 
 def test_settings_based_on_an_old_revision_are_refused(world: World) -> None:
@@ -136,14 +136,14 @@ def test_a_returning_gateway_fetches_new_settings_automatically(world: World) ->
 def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(world: World) -> None:
     world.cut = True
     world.a.heartbeat.own_ports[0]["addresses"].append("10.20.0.1/24")
-    told = world.a.service.settings()
-    world.a.service.propose({**told["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
+    reply = world.a.service.settings()
+    world.a.service.propose({**reply["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
     world.cut = False
     world.b.agent.get(SettingsSync).on_peer_revision(3)
     for gateway in (world.a, world.b):
         assert "10.20.0.100 is not in a subnet that B has" in str(deliver(gateway))
         status = gateway.service.status()
-        alarm = next(one for one in status["alarms"] if one["key"] == "settings_unfit")
+        alarm = next(alarm for alarm in status["alarms"] if alarm["key"] == "settings_unfit")
         assert "10.20.0.100" in alarm["text"]
         assert alarm["remedy"]
         assert not status["readiness"]["ready"]
@@ -209,7 +209,8 @@ def test_settings_converge_after_a_crash_at_each_message(world: World, author: s
         assert gateway.store.revision_state().conflict is None
         assert not gateway.service.settings()["pending"]
     other = world.gateways["B" if author == "A" else "A"]
-    other.agent.get(SettingsSync)._prepared_at = float("-inf")  # what the dead author prepared has aged
+    # The revision that the crashed gateway prepared has expired.
+    other.agent.get(SettingsSync)._prepared_at = float("-inf")
     assert world.edited("A", boot_hold_s=11)["delivered"]
     assert hold_s(world.b) == 11
 
@@ -255,7 +256,7 @@ def test_peer_requests_work_when_the_peers_new_version_cannot_be_stored(world: W
         assert world.a.service.peer_ports()["node_name"] == "B"
         assert world.b.service.failover()["took_ms"] == 1.0
         assert world.b.service.status()["peer"]["firmware"] == "5.4"
-    world.b.service.peer_ports()  # any request, once there is room
+    world.b.service.peer_ports()  # any request, now that the disk has room
     assert world.restart("B").service.status()["peer"]["firmware"] == "5.4"
 
 
@@ -288,14 +289,14 @@ def test_settings_that_cannot_be_applied_raise_an_alarm_with_the_reason(world: W
     heartbeat.role = "standalone"
     heartbeat.refuse = "There is no port lan0 on this gateway."
     world.b.agent.membership.resume()
-    found = service.status()
-    assert found["node"]["role"] == "standalone"
-    assert found["node"]["phase"] == "out_of_force"
-    assert "not in force: There is no port lan0" in found["node"]["why"]
-    assert found["cluster"]["revision"] == 2
-    assert not found["readiness"]["ready"]
-    assert "not in force" in found["readiness"]["reasons"][0]
-    (alarm,) = found["alarms"]
+    status = service.status()
+    assert status["node"]["role"] == "standalone"
+    assert status["node"]["phase"] == "out_of_force"
+    assert "not in force: There is no port lan0" in status["node"]["why"]
+    assert status["cluster"]["revision"] == 2
+    assert not status["readiness"]["ready"]
+    assert "not in force" in status["readiness"]["reasons"][0]
+    (alarm,) = status["alarms"]
     assert alarm["severity"] == "critical"
     assert "no port lan0" in alarm["text"]
     assert "Mend it." in alarm["remedy"]
@@ -317,10 +318,10 @@ def test_leaving_clears_the_alarm_about_unapplied_settings(world: World) -> None
     heartbeat.refuse = "There is no port lan0 on this gateway."
     world.b.agent.membership.resume()
     service.leave(force=True)
-    found = service.status()
-    assert found["alarms"] == []
-    assert found["cluster"] is None
-    assert found["node"].get("phase") != "out_of_force"
+    status = service.status()
+    assert status["alarms"] == []
+    assert status["cluster"] is None
+    assert status["node"].get("phase") != "out_of_force"
 
 
 def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
@@ -490,8 +491,8 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
     with pytest.raises(RequestRefused):
         clone.service.peer_ports()
     with pytest.raises(PeerUnavailable):
-        world.a.service.peer_ports()  # it answers nothing with the keys that it was cloned with
-    shown = clone.service.settings()["node_id"]  # what page and command line name this gateway by
+        world.a.service.peer_ports()  # the clone answers no request with its copied keys
+    shown = clone.service.settings()["node_id"]  # the id that the page and the command line show
     clone.service.create(
         settings_of_one(
             nodes=[{"node_id": shown, "name": "B"}],
@@ -527,7 +528,7 @@ def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World
 
 
 def test_virtual_devices_do_not_identify_the_machine(world: World) -> None:
-    """Their MACs are others at each boot, and they may be there before any network card is."""
+    """Virtual devices get new MACs at each boot, and may appear before any network card."""
     world.b.store.close()
     heartbeat = FakeHeartbeat(2)
     heartbeat.own_ports = [{**port("ifb0", "c6:00:00:00:00:01"), "kind": "ifb"}]
@@ -558,9 +559,9 @@ def test_settings_that_fail_to_apply_at_start_are_reported(world: World) -> None
 def test_other_network_managers_appear_in_preflight_alarms_and_jobs(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    there = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
-    monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: there)
-    monkeypatch.setattr(preflight, "managers_of", lambda _settings: there)
+    other_managers = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
+    monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: other_managers)
+    monkeypatch.setattr(preflight, "managers_of", lambda _settings: other_managers)
     report = world.a.service.preflight()
     assert {"key": "managers", "text": "No other program configures the shared interfaces", "ok": True} in report[
         "checked"
@@ -568,9 +569,9 @@ def test_other_network_managers_appear_in_preflight_alarms_and_jobs(
     assert "port_managed" in {finding["key"] for finding in report["findings"]}
     _period, look = world.a.jobs()["network managers"]
     assert "systemd-networkd manages lan0" in str(look())
-    (alarm,) = [one for one in world.a.service.status()["alarms"] if one["key"] == "port_managed"]
+    (alarm,) = [alarm for alarm in world.a.service.status()["alarms"] if alarm["key"] == "port_managed"]
     assert alarm["severity"] == "warning"
     assert "KeepConfiguration=yes" in alarm["remedy"]
-    there.clear()
+    other_managers.clear()
     look()
-    assert "port_managed" not in {one["key"] for one in world.a.service.status()["alarms"]}
+    assert "port_managed" not in {alarm["key"] for alarm in world.a.service.status()["alarms"]}

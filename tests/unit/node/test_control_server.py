@@ -73,7 +73,7 @@ def server(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
 
 @pytest.fixture
 def rated(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
-    """A server for which no time passes: nobody's rate recovers, however slow the machine is."""
+    """A server with a frozen clock, so that rate limits never refill, however slow the machine is."""
     config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
     server = ControlServer(config, service, lambda address: address == "10.9.0.2", clock=lambda: 0.0)
     server.start()
@@ -98,8 +98,8 @@ def raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, An
         answer = b""
         while chunk := connection.recv(65536):
             answer += chunk
-    found: dict[str, Any] = json.loads(answer)
-    return found
+    reply: dict[str, Any] = json.loads(answer)
+    return reply
 
 
 def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
@@ -117,9 +117,9 @@ def test_the_server_passes_arguments_and_returns_the_reply(server: ControlServer
 
 
 def test_the_socket_has_the_documented_mode_and_owner(server: ControlServer) -> None:
-    found = server._path.stat()
-    assert stat.S_IMODE(found.st_mode) == 0o660
-    assert found.st_gid == server._path.parent.stat().st_gid
+    socket_stat = server._path.stat()
+    assert stat.S_IMODE(socket_stat.st_mode) == 0o660
+    assert socket_stat.st_gid == server._path.parent.stat().st_gid
 
 
 def test_unlisted_user_ids_are_refused(server: ControlServer) -> None:
@@ -230,7 +230,7 @@ def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
 
 
 def test_slow_requests_leave_room_for_others(server: ControlServer, service: EchoDispatcher) -> None:
-    """Pages that show a comparison ask again and again; while the other gateway was silent they took all places."""
+    """Pages poll slow requests. With a silent peer, these must not take all request slots."""
     service.gate.clear()
     verbs = [("verified", {}), ("quarantine", {}), ("quarantine_row", {"row_id": 1}), ("peer_ports", {})] * 4
     answers: list[dict[str, Any]] = []
@@ -276,14 +276,14 @@ def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
     for name, seconds in (("FAST_READ_TIMEOUT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
         monkeypatch.setattr(control_server, name, seconds)
     with contextlib.ExitStack() as stack:
-        held = [stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) for _ in range(20)]
-        for connection in held:
+        connections = [stack.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)) for _ in range(20)]
+        for connection in connections:
             connection.connect(str(server._path))
             connection.sendall(b'{"verb"')
         assert client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
-        _wait_for(lambda: len(select.select(held, [], [], 0)[0]) >= len(held) - control_server.MAX_SLOW_CALLERS)
-        answers = [json.loads(connection.recv(65536)) for connection in select.select(held, [], [], 0)[0]]
-    assert len(answers) == len(held) - control_server.MAX_SLOW_CALLERS
+        _wait_for(lambda: len(select.select(connections, [], [], 0)[0]) >= len(connections) - control_server.MAX_SLOW_CALLERS)
+        answers = [json.loads(connection.recv(65536)) for connection in select.select(connections, [], [], 0)[0]]
+    assert len(answers) == len(connections) - control_server.MAX_SLOW_CALLERS
     assert {answer["error"]["code"] for answer in answers} == {"refused"}
     assert all("half-sent" in answer["error"]["message"] for answer in answers)
     slow = server._slow_callers[os.getuid()]
@@ -331,10 +331,10 @@ def test_a_stopping_agent_appears_as_unavailable(server: ControlServer, service:
 
 
 def test_findings_of_any_shape_can_be_shown() -> None:
-    """They may be the other gateway's."""
+    """Findings may come from the peer, so they are untrusted."""
     odd: dict[str, Any] = {"key": [1], "text": {"a": "x" * 10**4}, "field": 7, "blocking": "no", "more": 1}
-    told = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
-    error = error_from_dict(told)
+    error_json = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
+    error = error_from_dict(error_json)
     assert isinstance(error, ChecksFailed)
     assert len(error.message) <= MAX_WORDS
     assert len(error.findings) == MAX_FINDINGS
@@ -343,7 +343,7 @@ def test_findings_of_any_shape_can_be_shown() -> None:
     assert error.findings[0].blocking is True
     for junk in (None, 7, "abc", [7], ["abc"], {"a": 1}):
         with pytest.raises((ValueError, ChecksFailed)):
-            result_from_dict({"ok": False, "error": {**told, "findings": junk}})
+            result_from_dict({"ok": False, "error": {**error_json, "findings": junk}})
 
 
 def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: ControlServer, tmp_path: Path) -> None:
@@ -371,7 +371,7 @@ def test_stop_ends_the_thread(tmp_path: Path) -> None:
 
 
 def _wait_until_free(server: ControlServer) -> None:
-    """One place is held for the next caller."""
+    """One request slot is reserved for the next caller."""
     _wait_for(lambda: server._free_slots._value == control_server.MAX_CONCURRENT - 1)
 
 

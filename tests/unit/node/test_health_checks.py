@@ -39,9 +39,9 @@ def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
     server = socket.create_server(("127.0.0.1", 0))
     url = f"postgresql+psycopg://user:secret@127.0.0.1:{server.getsockname()[1]}/hotel"
     with answering(server, answer):
-        found, words = health_checks.database_is_silent(url)
-    assert found is silent
-    assert "secret" not in words
+        is_silent, description = health_checks.database_is_silent(url)
+    assert is_silent is silent
+    assert "secret" not in description
 
 
 def test_a_database_on_a_unix_socket_is_probed(tmp_path: Path) -> None:
@@ -61,9 +61,9 @@ def test_sqlite_is_never_silent() -> None:
 
 
 def test_low_disk_space_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    low, words = health_checks.disk_is_low([str(tmp_path)])
+    low, description = health_checks.disk_is_low([str(tmp_path)])
     assert not low
-    assert "MB free" in words
+    assert "MB free" in description
     monkeypatch.setattr(health_checks, "MIN_DISK_FREE", 1 << 62)
     assert health_checks.disk_is_low([str(tmp_path)])[0]
 

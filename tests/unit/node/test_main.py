@@ -12,7 +12,7 @@ from flask_hsmx_cluster.agent.main import EXIT_FAILED
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from tests.unit.gateways import in_memory
 
-#: An agent whose slow half fails while its heartbeat goes on already.
+#: An agent whose startup fails after its heartbeat has started.
 FAILS = """
 from flask_hsmx_cluster.agent import main as process
 from flask_hsmx_cluster.errors import NetworkError
@@ -35,7 +35,7 @@ process.main()
     ids=["typed", "other"],
 )
 def test_an_agent_that_cannot_start_says_why_and_ends(error: str, told: str) -> None:
-    """It went on without a control socket, and the service manager took it for a sound one."""
+    """Otherwise the agent would run on without a control socket, and look healthy to the service manager."""
     with in_memory() as root:
         config = root / "config.json"
         config.write_text(AgentConfig(str(root), str(root / "agent.sock"), "5.3").to_json())

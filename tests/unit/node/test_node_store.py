@@ -105,7 +105,7 @@ def test_settings_survive_a_restart_unchanged(store: NodeStore, path: Path) -> N
 
 
 def test_settings_that_do_not_round_trip_are_refused(store: NodeStore) -> None:
-    """Stored all the same, they would count as damage, and keep this gateway out of its cluster."""
+    """If they were stored, they would count as damage and keep this gateway out of its cluster."""
     before = revision_state()
     store.save_revision_state(before, [KEY])
     port = {"port": "lan0", "addresses": {A: ["10.0.0.1/24"]}}
@@ -158,7 +158,7 @@ def test_old_revisions_are_forgotten(store: NodeStore, monkeypatch: pytest.Monke
         store.save_revision_state(present)
     assert store.revision_state() == present
     store.close()
-    with sqlite3.connect(store.path) as connection:  # three, and what the other gateway has in force
+    with sqlite3.connect(store.path) as connection:  # three revisions, and the one that the peer has applied
         assert connection.execute("SELECT count(*) FROM settings_revision").fetchone() == (4,)
         assert connection.execute("SELECT count(*) FROM revision_link_end").fetchone() == (12,)
     connection.close()
@@ -292,7 +292,7 @@ def test_same_machine_is_recognised(store: NodeStore) -> None:
     assert len(node_id) == 32
     assert store.identify("machine", MACS)
     assert store.identify("machine", {"lan0": MACS["lan0"].upper(), "new": "02:00:00:00:00:99"})  # a card was replaced
-    assert store.identify("machine", {"new": "02:00:00:00:00:99"})  # and then the other
+    assert store.identify("machine", {"new": "02:00:00:00:00:99"})  # and then the other card
     assert store.identify("machine", {})  # drivers not loaded yet
     assert store.node_id == node_id
 
@@ -300,7 +300,7 @@ def test_same_machine_is_recognised(store: NodeStore) -> None:
 def test_another_machine_id_is_a_clone(store: NodeStore) -> None:
     store.identify("machine", MACS)
     assert not store.identify("another", MACS)
-    assert store.identify("machine", MACS)  # nothing was changed by looking
+    assert store.identify("machine", MACS)  # the checks have changed nothing
 
 
 def test_no_known_network_card_is_a_clone(store: NodeStore) -> None:
@@ -447,7 +447,7 @@ def changed(path: Path, *statements: str) -> Any:
 
 
 def test_schema_upgrade_is_atomic(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The present schema plays the next one: a column and a table of it are new."""
+    """The current schema stands in for a future one, with a new column and a new table."""
     earlier = models.SCHEMA_VERSION
     now = models.SCHEMA_VERSION + 1
     upgrade = ("ALTER TABLE event ADD COLUMN node VARCHAR(128) NOT NULL DEFAULT 'A'",)

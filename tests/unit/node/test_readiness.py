@@ -28,7 +28,7 @@ STALE_FILES = Sentence("The other gateway has other files.")
 
 
 class Part(Manager):
-    """A feature with the proofs that a test gives it."""
+    """A fake feature whose proofs the test sets."""
 
     def __init__(self, gateway):
         self.given = []
@@ -39,7 +39,7 @@ class Part(Manager):
 
 
 def hear(heartbeat):
-    """Let a gateway know the other one's role, as by its heartbeats."""
+    """Tell a gateway its peer's role, as heartbeats would."""
     snapshot = heartbeat.snapshot
 
     def with_peer():

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """The store of a member."""
+    """Return the path of a cluster member's node store."""
     path = tmp_path / "node.sqlite"
     store = NodeStore(path)
     store.identify("machine", {"lan0": "02:00:00:00:00:01"})
@@ -81,14 +81,14 @@ def truncated(share: float) -> Callable[[Path], None]:
 )
 def test_any_damage_to_the_store_keeps_the_gateway_out_of_the_cluster(path: Path, harm: Callable[[Path], None]) -> None:
     harm(path)
-    with pytest.raises(StoreDamaged) as found:
+    with pytest.raises(StoreDamaged) as result:
         NodeStore(path).check_integrity()
-    assert "flask cluster agent repair" in found.value.remedy
-    assert "stays out" in found.value.message
+    assert "flask cluster agent repair" in result.value.remedy
+    assert "stays out" in result.value.message
 
 
 def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
-    """SQLite keeps what it is given, whatever the column is of."""
+    """SQLite stores any value, whatever the column's type."""
     whole = path.read_bytes()
     tried = 0
     for table in m.Base.metadata.tables.values():
@@ -97,11 +97,11 @@ def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
             path.write_bytes(whole)
             with contextlib.closing(sqlite3.connect(path)) as connection:
                 try:
-                    found = connection.execute(f"UPDATE {table.name} SET {column.name} = {value}").rowcount
-                except sqlite3.IntegrityError:  # a row id, or a rule of the table
+                    cursor = connection.execute(f"UPDATE {table.name} SET {column.name} = {value}").rowcount
+                except sqlite3.IntegrityError:  # the value is a row id, or violates a constraint
                     continue
                 connection.commit()
-            if not found:
+            if not cursor:
                 continue
             tried += 1
             store = NodeStore(path)
@@ -111,12 +111,12 @@ def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
 
 
 def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
-    """No flip goes unnoticed that changes who this gateway is, what it shares, or its key."""
+    """Every bit flip that changes the gateway's identity, shared settings or key is detected."""
     store = NodeStore(path)
     before = (store.node_id, store.revision_state(), store.keys())
     whole = path.read_bytes()
     store.close()
-    places = [at for at, byte in enumerate(whole) if byte]  # where there is nothing, nothing can be lost
+    places = [at for at, byte in enumerate(whole) if byte]  # an empty value cannot be lost
     noticed = 0
     for at in places[:: len(places) // 40]:
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 0x10]) + whole[at + 1 :])
@@ -176,12 +176,12 @@ def test_a_heartbeat_with_an_impossible_term_is_rejected() -> None:
         return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], Challenges())
 
     here = codec(b"a" * 16, b"b" * 16)
-    there = codec(b"b" * 16, b"a" * 16)
+    peer_codec = codec(b"b" * 16, b"a" * 16)
     beat = Heartbeat(MessageType.BEAT, Role.ACTIVE, Term(MAX_TERM, "62" * 16))
-    assert here.decode(there.encode(beat, 1, 0.0), 1, 0.0) is DropReason.UNPROVEN, "the highest one is understood"
+    assert here.decode(peer_codec.encode(beat, 1, 0.0), 1, 0.0) is DropReason.UNPROVEN, "the highest one is understood"
     for counter in (MAX_TERM + 1, 2**64 - 1):
         wrong = replace(beat, term=Term(counter, "62" * 16))
-        assert here.decode(there.encode(wrong, 1, 0.0), 1, 0.0) is DropReason.MALFORMED
+        assert here.decode(peer_codec.encode(wrong, 1, 0.0), 1, 0.0) is DropReason.MALFORMED
 
 
 def test_nearly_exhausted_term_counters_reset_with_the_next_cluster(path: Path) -> None:

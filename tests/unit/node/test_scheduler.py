@@ -18,13 +18,13 @@ from tests.support.waiting import within
 
 @pytest.fixture
 def jobs() -> Iterator[Jobs]:
-    found = Jobs()
-    yield found
-    found.stop()
+    scheduler = Jobs()
+    yield scheduler
+    scheduler.stop()
 
 
 def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
-    """Health was not looked at any more: nobody learned that the database was the one that stood still."""
+    """The health check must still run when a stalled database blocks all other jobs."""
     jobs = Jobs()
     answered = threading.Event()
     looked = threading.Event()
@@ -48,7 +48,7 @@ def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
 
 
 class Runs:
-    """A job's work: it counts its runs, and each may do something first."""
+    """A fake job function that counts its runs, and can run a callback first."""
 
     def __init__(self, *acts: Any) -> None:
         self.acts = list(acts)
@@ -66,7 +66,7 @@ class Runs:
 
 
 def test_a_job_woken_while_it_runs_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The scheduler dropped that run, and nobody armed the job any more."""
+    """The scheduler must not drop that run, or the job would never be scheduled again."""
     run = Runs(lambda: jobs.wake("x"))
     counted = threading.Event()
     count = ThreadPoolExecutor._run_job_success
@@ -92,7 +92,7 @@ def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
 
 
 def test_a_job_whose_interval_cannot_be_read_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A renewal reads from the node store how often it is to be looked at."""
+    """The renewal job, for example, reads its interval from the node store."""
     monkeypatch.setattr("flask_hsmx_cluster.core.node.scheduler.FALLBACK_INTERVAL_S", 0.0)
 
     def period_s() -> float:
@@ -122,7 +122,7 @@ def test_a_job_that_fails_during_shutdown_is_not_logged(jobs: Jobs, caplog: pyte
 
 
 def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
-    """One that is armed anew while it waits for a thread gets two."""
+    """A job that is re-armed while it waits for a thread is submitted twice."""
     ran: list[bool] = []
 
     def second_thread() -> None:
@@ -138,13 +138,13 @@ def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
 def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
     jobs: Jobs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The heartbeat tells of the step, and a period may have to be read from a disk."""
-    asked: list[threading.Thread] = []
+    """The heartbeat thread reports the clock step, and must not wait for an interval that is read from disk."""
+    reader_threads: list[threading.Thread] = []
     run = Runs()
     clock = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
     monkeypatch.setattr("flask_hsmx_cluster.core.node.scheduler.datetime", clock)
-    jobs.add_periodic("x", lambda: asked.append(threading.current_thread()) or 3600.0, run)
+    jobs.add_periodic("x", lambda: reader_threads.append(threading.current_thread()) or 3600.0, run)
     monkeypatch.undo()
     jobs.rearm()
     assert run.next()
-    assert threading.current_thread() not in asked
+    assert threading.current_thread() not in reader_threads

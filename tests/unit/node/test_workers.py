@@ -18,7 +18,7 @@ from flask_hsmx_cluster.replication.process import ReplicatorDown, ReplicatorPro
 
 
 class Linked:
-    """A link and the far ends of its sockets; ``answer`` is what is written to the next question."""
+    """A worker connection with the worker's ends of its sockets. ``answer`` is the reply to the next request."""
 
     def __init__(self) -> None:
         self.link = ReplicatorProcess()
@@ -71,7 +71,7 @@ def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: Li
 def test_a_broken_worker_socket_restarts_the_worker(linked: Linked) -> None:
     def flood() -> None:
         linked.line.read()
-        with suppress(OSError):  # nobody takes all of it
+        with suppress(OSError):  # the agent stops reading before the end
             linked.line._socket.sendall(json.dumps({"id": 0, "rows": "x" * 500_000}).encode() * 2)
 
     thread = threading.Thread(target=flood, daemon=True)
@@ -84,7 +84,7 @@ def test_a_broken_worker_socket_restarts_the_worker(linked: Linked) -> None:
 
 
 def test_a_worker_notices_an_agent_that_exits_with_unread_replies() -> None:
-    """The kernel then says that the connection was reset, and not that it has ended."""
+    """The kernel then reports a connection reset instead of end of file."""
     ours, theirs = socket.socketpair()
     line = AgentSocket(theirs.detach())
     line.write({"event": "failed"})

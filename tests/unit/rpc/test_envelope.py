@@ -98,7 +98,7 @@ def test_a_reply_is_valid_for_its_own_request_only() -> None:
         open_answer(answer, asked_second)
     assert error.value.refusal is SealProblem.WRONG_ANSWER
     with pytest.raises(SealRefused):
-        open_answer(first, asked_first)  # a request reflected is no answer
+        open_answer(first, asked_first)  # a reflected request is not a valid answer
     assert refused(receiver, answer) is SealProblem.MALFORMED
     assert open_answer(answer, asked_first) == b"yes"
 

@@ -21,7 +21,7 @@ OK = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"
 
 
 class Server:
-    """A web app of few words."""
+    """A minimal HTTP server."""
 
     def __init__(self, address: str = "127.0.0.2") -> None:
         self.answer: bytes | Callable[[], bytes] = OK
@@ -76,7 +76,7 @@ def test_a_request_is_sent_from_the_routes_local_address(server: Server) -> None
 
 
 def test_the_next_route_is_tried(server: Server) -> None:
-    absent = PeerRoute("192.0.2.77", "127.0.0.2")  # the own address is gone from its port
+    absent = PeerRoute("192.0.2.77", "127.0.0.2")  # this local address is not configured
     assert post([DEAD, absent, GOOD], server.port, "/", b"body", 2) == b"hello"
 
 
@@ -129,7 +129,7 @@ def test_a_chunked_reply_is_accepted(server: Server) -> None:
 
 
 def test_a_chunked_reply_cannot_exceed_the_size_limit(server: Server) -> None:
-    """A size of -1 was read as "until the end": as much as a stranger can send within the time."""
+    """A chunk size of -1 must not mean "read until the end", which would allow a reply of any size."""
     size = 64 * 2**20
     server.answer = CHUNKED + b"-1\r\n" + bytes(size)
     tracemalloc.start()
@@ -156,7 +156,7 @@ def test_a_hanging_server_times_out(server: Server) -> None:
 def test_a_route_that_connects_and_stalls_is_overtaken_and_then_tried_last(server: Server) -> None:
     stalled: set[PeerRoute] = set()
     with socket.create_server((DEAD.remote, server.port)) as mute:
-        for timeout_s in (1, 4, 30):  # the longer ones for a starved machine
+        for timeout_s in (1, 4, 30):  # the longer timeouts are for an overloaded machine
             with contextlib.suppress(PeerUnavailable):
                 assert post([DEAD, GOOD], server.port, "/", b"body", timeout_s, stalled=stalled) == b"hello"
                 break

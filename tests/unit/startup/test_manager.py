@@ -16,7 +16,7 @@ from flask_hsmx_cluster.startup.config import AppConfig, take_next
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
 
-#: Stands for ``flask cluster agent``: it reports what a file holds, or else hangs.
+#: A fake ``flask cluster agent`` that reports the content of a file, or hangs if there is none.
 LOADER = f"""
 import os, sys, time
 if not os.path.exists(sys.argv[1]):

@@ -15,7 +15,7 @@ from ..sentence import Sentence
 from . import LANGUAGES
 
 FOLDER = Path(__file__).parent
-#: How the agent writes a large count, and a value named ``seconds``.
+#: Patterns of the numbers that the agent writes: a large count, and a value named ``seconds``.
 _COUNT = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+")
 _SECONDS = re.compile(r"[0-9]+\.[0-9]+")
 Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
@@ -33,7 +33,9 @@ _STYLES: dict[Style, tuple[str, str]] = {
 
 @dataclass(frozen=True)
 class Translator:
-    """:param language: a locale such as ``de`` or ``fr_CH``. Without a catalog for it, texts stay English.
+    """Translates texts, and formats numbers and times, for one language.
+
+    :param language: a locale such as ``de`` or ``fr_CH``. Without a catalog for it, texts stay English.
     :param host: returns the host's catalog, which goes first: the host's layout has texts of its own.
     """
 
@@ -48,7 +50,7 @@ class Translator:
         return self.template(text) % self.filled(**values) if values else self.template(text)
 
     def ngettext(self, one: str, many: str, count: int, /, **values: object) -> str:
-        """Return the text for a count, which is ``%(n)s`` in it, or ``%(num)d`` as a host's layout writes it."""
+        """Return the singular or plural text for a count, which fills ``%(n)s`` or the host layout's ``%(num)d``."""
         found = english = one if count == 1 else many
         if self.host:
             found = self.host().ngettext(one, many, count)
@@ -58,11 +60,11 @@ class Translator:
 
     def template(self, key: str) -> str:
         """Return the translation of a key, with its placeholders."""
-        found: str = self.host().gettext(key) if self.host and key else key  # "" would find the catalog's header
-        return found if found != key else self._messages().get(key, (key,))[0]
+        translation: str = self.host().gettext(key) if self.host and key else key  # "" would find the catalog's header
+        return translation if translation != key else self._messages().get(key, (key,))[0]
 
     def filled(self, /, **values: object) -> dict[str, object]:
-        """Return values with the sentences among them translated."""
+        """Return the placeholder values, with each :class:`.Sentence` among them translated."""
         return {name: self.gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
 
     def number(self, value: float | Decimal, digits: int = 0) -> str:
@@ -84,7 +86,7 @@ class Translator:
         return ", ".join(filter(None, [skeleton and format_skeleton(skeleton, when, locale=locale), time]))
 
     def _localised(self, name: str, value: str) -> str:
-        """Return a sentence's value with this language's separators: in German, "1,200" is little more than one."""
+        """Format a placeholder value with this language's separators. In German, "1,200" would mean 1.2."""
         if len(value) < 20 and (_COUNT.fullmatch(value) or (name == "seconds" and _SECONDS.fullmatch(value))):
             return self.number(Decimal(value.replace(",", "")), len(value.partition(".")[2]))
         return value
@@ -102,8 +104,8 @@ def messages(language: str) -> dict[str, tuple[str, ...]]:
     from babel.messages.pofile import read_po
 
     with path.open("rb") as file:
-        found = [(_forms(message.id), _forms(message.string)) for message in read_po(file) if not message.fuzzy]
-    return {keys[0]: forms for keys, forms in found if keys[0] and all(forms)}
+        entries = [(_forms(message.id), _forms(message.string)) for message in read_po(file) if not message.fuzzy]
+    return {keys[0]: forms for keys, forms in entries if keys[0] and all(forms)}
 
 
 def _forms(text: Any) -> tuple[str, ...]:
