@@ -206,11 +206,11 @@ class Config:
         """Return the firmware's version, calling the host's function if it gave one."""
         version = self.firmware_version
         try:
-            return _checked_firmware(version() if callable(version) else version)
+            return _validate_firmware(version() if callable(version) else version)
         except ClusterError:
             raise
         except Exception as error:  # the host's function may raise anything
-            raise _config_error(
+            raise _build_config_error(
                 ConfigVars.FIRMWARE_VERSION,
                 f"cannot be had: {type(error).__name__}: {error!s:.200}.",
                 "The agent's user must be able to read it, too.",
@@ -223,13 +223,13 @@ def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
     for key in values:
         if not isinstance(key, str) or key in known or key in _AGENT_VARIABLES:
             continue
-        if (name := _without_prefix(key)) is not None:
+        if (name := _strip_prefix(key)) is not None:
             near = get_close_matches(name, [known_key.removeprefix(_PREFIX) for known_key in known], n=1)
             hint = f"Did you mean {_PREFIX}{near[0]}?" if near else "Correct or remove it."
             log.warning("%s is not a configuration key, and has no effect. %s", key, hint)
 
 
-def _without_prefix(key: str) -> str | None:
+def _strip_prefix(key: str) -> str | None:
     """Return what follows ``HSMX_CLUSTER_`` or a misspelling of it; None for any other key."""
     parts = re.split("[_-]", key.upper())
     for count in (1, 2):
@@ -238,7 +238,7 @@ def _without_prefix(key: str) -> str | None:
     return None
 
 
-def _config_error(key: str, problem: str, remedy: str) -> ConfigError:
+def _build_config_error(key: str, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{key} {problem}", remedy)
 
 
@@ -247,21 +247,21 @@ def _read_text(values: Mapping[str, Any], key: str, default: str) -> str:
     if value is None or value == "":
         return default
     if not isinstance(value, str | Path):
-        raise _config_error(key, f"must be a text, not {value!r:.60}.", "Quote it.")
+        raise _build_config_error(key, f"must be a text, not {value!r:.60}.", "Quote it.")
     return str(value)
 
 
 def _read_label(values: Mapping[str, Any], key: str, default: str) -> str:
     text = _read_text(values, key, default)
     if len(text) > 64 or not text.isprintable():
-        raise _config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
+        raise _build_config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
     return text
 
 
 def _read_path(values: Mapping[str, Any], key: str, default: str) -> Path:
     path = Path(_read_text(values, key, default))
     if not path.is_absolute() or not str(path).isprintable():
-        raise _config_error(
+        raise _build_config_error(
             key,
             f"must be an absolute path of printable characters, not {str(path)!r:.60}.",
             "The web app and the agent may be started in different directories.",
@@ -277,7 +277,7 @@ def _read_socket_path(values: Mapping[str, Any], state_dir: Path) -> Path:
     key = ConfigVars.CONTROL_SOCKET
     path = _read_path(values, key, str(state_dir / "agent.sock"))
     if len(bytes(path)) > _SOCKET_PATH_MAX:
-        raise _config_error(
+        raise _build_config_error(
             key,
             f"is longer than the {_SOCKET_PATH_MAX} bytes that a Unix socket's path may have.",
             f"Set it, or {ConfigVars.STATE_DIR} which it comes from, to a shorter path.",
@@ -289,16 +289,18 @@ def _read_firmware(values: Mapping[str, Any], given: FirmwareVersion | None) -> 
     key = ConfigVars.FIRMWARE_VERSION
     version = values.get(key) if given is None else given
     if version is None or version == "":
-        raise _config_error(key, "is not set.", "State the firmware's version: gateways compare it before they pair.")
+        raise _build_config_error(
+            key, "is not set.", "State the firmware's version: gateways compare it before they pair."
+        )
     if callable(version):
         get_version: Callable[[], str] = version
         return get_version
-    return _checked_firmware(version)
+    return _validate_firmware(version)
 
 
-def _checked_firmware(version: object) -> str:
+def _validate_firmware(version: object) -> str:
     if not isinstance(version, str) or not 0 < len(version) <= 64 or not version.isprintable():
-        raise _config_error(
+        raise _build_config_error(
             ConfigVars.FIRMWARE_VERSION,
             f"must be a text of 1 to 64 characters, not {version!r:.60}.",
             "For example '5.2.03'.",
@@ -309,7 +311,7 @@ def _checked_firmware(version: object) -> str:
 def _check_integer(key: str, value: object, lowest: int, highest: int) -> int:
     number = int(value) if isinstance(value, str) and re.fullmatch("[0-9]{1,10}", value.strip(), re.ASCII) else value
     if not isinstance(number, int) or isinstance(number, bool) or not lowest <= number <= highest:
-        raise _config_error(
+        raise _build_config_error(
             key, f"must be a whole number from {lowest} to {highest}, not {value!r:.60}.", "Correct it."
         )
     return number
@@ -327,7 +329,7 @@ def _read_bool(values: Mapping[str, Any], key: str, default: bool) -> bool:
     if word in ("true", "false"):
         return bool(word == "true")
     if not isinstance(word, bool):
-        raise _config_error(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
+        raise _build_config_error(key, f"must be True or False, not {value!r:.60}.", "Correct it.")
     return word
 
 
@@ -342,7 +344,7 @@ def _read_list(values: Mapping[str, Any], key: str) -> object:
     try:
         return json.loads(given)
     except (ValueError, RecursionError):
-        raise _config_error(
+        raise _build_config_error(
             key, f"is not valid JSON: {given!r:.60}.", "Put texts in double quotes, and close the list."
         ) from None
 
@@ -365,7 +367,7 @@ def _read_passive_internet(values: Mapping[str, Any]) -> str:
         and re.fullmatch("[0-9]{1,5}", port)
         and 0 < int(port) < 65536
     ):
-        raise _config_error(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
+        raise _build_config_error(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
     return text
 
 
@@ -380,7 +382,7 @@ def _read_https(values: Mapping[str, Any]) -> str:
         except ValueError:
             fits = None
         if not fits:
-            raise _config_error(
+            raise _build_config_error(
                 key, f"must be ADDRESS:PORT of this gateway, not {text!r:.60}.", "For example 127.0.0.1:443."
             )
     return text
@@ -394,12 +396,12 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
     if not endpoints:
         given_keys = [name for name in files if values.get(name)] + [ConfigVars.ARBITER_REQUIRED] * required
         if given_keys:
-            raise _config_error(
+            raise _build_config_error(
                 given_keys[0], f"has no effect without {key}.", f"Set {key}, or remove {given_keys[0]}."
             )
         return None
     if not isinstance(endpoints, list | tuple) or len(endpoints) > MAX_ENDPOINTS:
-        raise _config_error(
+        raise _build_config_error(
             key,
             f"must be a list of at most {MAX_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
@@ -408,14 +410,14 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
         try:
             parse_endpoint(endpoint)
         except (ValueError, TypeError, AttributeError):
-            raise _config_error(
+            raise _build_config_error(
                 key,
                 f"must be https://ADDRESS:PORT with a numeric address, not {endpoint!r:.60}.",
                 "For example https://192.0.2.7:2379.",
             ) from None
     for name in files:
         if not values.get(name):
-            raise _config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
+            raise _build_config_error(name, f"is not set, but {key} is.", "Give the path of its PEM file.")
     ca, certificate, secret = (str(_read_path(values, name, "")) for name in files)
     return ArbiterConfig(tuple(endpoints), ca, certificate, secret, required)
 
@@ -426,7 +428,7 @@ def _read_uids(values: Mapping[str, Any]) -> tuple[int, ...]:
     if isinstance(given, int):
         given = [given]
     if not isinstance(given, Iterable):
-        raise _config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
+        raise _build_config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
     return tuple(_check_integer(key, uid, 0, 2**32 - 2) for uid in given)
 
 
@@ -438,7 +440,7 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
         parsed_url = make_url(url)
     except (ArgumentError, ValueError, TypeError):
         # The error does not quote the URL, which holds a password.
-        raise _config_error(
+        raise _build_config_error(
             ConfigVars.DATABASE_URL,
             "is not an SQLAlchemy URL.",
             "For example postgresql+psycopg://user:password@/name.",
@@ -453,23 +455,29 @@ def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> F
     try:
         check_tree_conflicts(trees)
     except ConfigError as error:
-        raise _config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
+        raise _build_config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
     for tree in trees:
         # a link may lead there
         path = Path(tree.path).resolve()
         state = state_dir.resolve()
         if path == state or path in state.parents or state in path.parents:
             why = f"cannot be used: {tree.path} and {ConfigVars.STATE_DIR} ({state_dir}) lie in one another."
-            raise _config_error(ConfigVars.FILES, why, "The state directory holds keys, and is each gateway's own.")
+            raise _build_config_error(
+                ConfigVars.FILES, why, "The state directory holds keys, and is each gateway's own."
+            )
     ports = {
         ConfigVars.SSH_PORT: _read_network_port(values, ConfigVars.SSH_PORT, 22),
         ConfigVars.RSYNC_PORT: _read_network_port(values, ConfigVars.RSYNC_PORT, 873),
     }
     for key, port in ports.items() if trees else ():
         if port == http_port:
-            raise _config_error(key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port.")
+            raise _build_config_error(
+                key, f"is {port}, which is {ConfigVars.HTTP_PORT} too.", "Give each its own port."
+            )
     if trees and len(set(ports.values())) < len(ports):
-        raise _config_error(ConfigVars.RSYNC_PORT, f"is the same as {ConfigVars.SSH_PORT}.", "Give each its own port.")
+        raise _build_config_error(
+            ConfigVars.RSYNC_PORT, f"is the same as {ConfigVars.SSH_PORT}.", "Give each its own port."
+        )
     host_key = _read_path(values, ConfigVars.SSH_HOST_KEY, "/etc/ssh/ssh_host_ed25519_key.pub")
     every_s = _check_integer(ConfigVars.FILES_EVERY, values.get(ConfigVars.FILES_EVERY, 60), 5, 86400)
     return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
@@ -482,25 +490,27 @@ def _read_entries(values: Mapping[str, Any], key: str, read: Callable[[object], 
     except (ValueError, RecursionError):
         entries = None
     if not isinstance(entries, list | tuple):
-        raise _config_error(key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON.")
+        raise _build_config_error(
+            key, f"must be a list, not {given!r:.60}.", "Give a list of dictionaries, or its JSON."
+        )
     for entry in entries:
         try:
             yield read(entry)
         except ConfigError as error:
-            raise _config_error(key, f"cannot be used: {error.message}", error.remedy) from None
+            raise _build_config_error(key, f"cannot be used: {error.message}", error.remedy) from None
 
 
 def _read_url_prefix(values: Mapping[str, Any], register_blueprint: bool) -> str:
     key = ConfigVars.URL_PREFIX
     prefix = _read_text(values, key, "/network/cluster")
     if values.get(key) and not register_blueprint:
-        raise _config_error(
+        raise _build_config_error(
             key,
             "has no effect with register_blueprint=False.",
             "Remove it and give url_prefix to app.register_blueprint(cluster.blueprint, ...).",
         )
     if re.fullmatch("(/[A-Za-z0-9._~-]+)+", prefix) is None:
-        raise _config_error(
+        raise _build_config_error(
             key, f"must be words with a slash before each, not {prefix!r:.60}.", "For example /network/cluster."
         )
     return prefix
@@ -509,14 +519,16 @@ def _read_url_prefix(values: Mapping[str, Any], register_blueprint: bool) -> str
 def _read_url(values: Mapping[str, Any], key: str) -> str:
     url = _read_text(values, key, "")
     if url and not (url.startswith(("/", "http://", "https://")) and url.isprintable()):
-        raise _config_error(key, f"must be a path or a web address, not {url!r:.60}.", "For example /network/settings.")
+        raise _build_config_error(
+            key, f"must be a path or a web address, not {url!r:.60}.", "For example /network/settings."
+        )
     return url
 
 
 def _read_choice(values: Mapping[str, Any], key: str, default: str, *others: str) -> str:
     word = _read_text(values, key, default)
     if word not in (default, *others):
-        raise _config_error(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
+        raise _build_config_error(key, f"must not be {word!r:.60}.", f"Use {' or '.join((default, *others))}.")
     return word
 
 
@@ -524,7 +536,7 @@ def _read_metrics_token(values: Mapping[str, Any]) -> str:
     key = ConfigVars.METRICS_TOKEN
     token = values.get(key) or ""
     if not isinstance(token, str) or (token and re.fullmatch(r"[A-Za-z0-9._~+/=-]{16,200}", token) is None):
-        raise _config_error(
+        raise _build_config_error(
             key,
             "must be a text of 16 to 200 letters, digits and signs of base64.",
             "For example what `openssl rand -hex 16` prints.",
@@ -535,7 +547,7 @@ def _read_metrics_token(values: Mapping[str, Any]) -> str:
 def _read_log_level(values: Mapping[str, Any]) -> str:
     level = _read_text(values, ConfigVars.LOG_LEVEL, "INFO").upper()
     if level not in _LOG_LEVELS:
-        raise _config_error(
+        raise _build_config_error(
             ConfigVars.LOG_LEVEL, f"must not be {level!r:.60}.", f"Use one of {', '.join(_LOG_LEVELS)}."
         )
     return level

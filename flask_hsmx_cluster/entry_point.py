@@ -20,41 +20,45 @@ NAME = "cluster"
 HELP = "Manage the high-availability cluster."
 
 
-def command_for(app: Flask) -> click.Command:
+def build_cluster_command(app: Flask) -> click.Command:
     """Return the app's ``cluster`` command: the extension's, the host's, or a merge of both."""
     host_command = app.cli.commands.get(NAME)
     if host_command is None:
-        return _Lazy(NAME, help=HELP)
-    if "hsmx_cluster" not in app.extensions or isinstance(host_command, _Lazy) or host_command is _ours():
+        return _LazyGroup(NAME, help=HELP)
+    if (
+        "hsmx_cluster" not in app.extensions
+        or isinstance(host_command, _LazyGroup)
+        or host_command is _load_cluster_group()
+    ):
         return host_command
-    return _Both(host_command)
+    return _MergedGroup(host_command)
 
 
-def _ours() -> click.Group:
+def _load_cluster_group() -> click.Group:
     from . import cli
 
     return cli.cluster
 
 
-class _Lazy(AppGroup):
+class _LazyGroup(AppGroup):
     """A lazy proxy for the ``cluster`` group, so that a web worker does not import the command line."""
 
     @property
     def commands(self) -> MutableMapping[str, click.Command]:
-        return _ours().commands
+        return _load_cluster_group().commands
 
     @commands.setter
     def commands(self, _empty: MutableMapping[str, click.Command]) -> None:
         """Ignore the value that click's constructor assigns."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        return _ours().invoke(ctx)
+        return _load_cluster_group().invoke(ctx)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        _ours().format_commands(ctx, formatter)
+        _load_cluster_group().format_commands(ctx, formatter)
 
 
-class _Both(_Lazy):
+class _MergedGroup(_LazyGroup):
     """Merges the extension's and the host's ``cluster`` groups.
 
     The chosen group gets the whole command line, so the host's group keeps its options and callback.
@@ -70,7 +74,7 @@ class _Both(_Lazy):
         if args == ["--help"] or (not args and (self._hosts.no_args_is_help or extra.get("resilient_parsing"))):
             return super().make_context(info_name, ["--help"], parent, **extra)
         # The extension's commands take precedence, because the agent's unit and operators' scripts rely on them.
-        chosen = _ours() if args and args[0] in _ours().commands else self._hosts
+        chosen = _load_cluster_group() if args and args[0] in _load_cluster_group().commands else self._hosts
         return chosen.make_context(info_name, args, parent, **extra)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
@@ -79,8 +83,8 @@ class _Both(_Lazy):
         return list({item.value: item for item in items}.values())
 
     def get_help(self, ctx: click.Context) -> str:
-        parts = [_ours().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
-        if hidden := sorted(_ours().commands.keys() & getattr(self._hosts, "commands", ())):
+        parts = [_load_cluster_group().get_help(ctx), "The app's own commands:", self._hosts.get_help(ctx)]
+        if hidden := sorted(_load_cluster_group().commands.keys() & getattr(self._hosts, "commands", ())):
             parts.append(
                 f"Hidden by the extension's commands of the same name: {', '.join(hidden)}.\n"
                 'Give the app\'s group a second name: app.cli.add_command(group, "NAME").'
@@ -94,22 +98,22 @@ class _EntryPoint(click.Command):
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        chosen = _ours() if parent is None else _chosen(parent, args)
+        chosen = _load_cluster_group() if parent is None else _choose_command(parent, args)
         return chosen.make_context(info_name, args, parent, **extra)
 
 
-def _chosen(context: click.Context, args: list[str]) -> click.Command:
+def _choose_command(context: click.Context, args: list[str]) -> click.Command:
     from .cli import agent
     from .installation import host_app
 
     if args == ["agent"] and agent.prepare_start(context.ensure_object(ScriptInfo)):
-        return _ours()
-    app = host_app.try_loading(context, args)
+        return _load_cluster_group()
+    app = host_app.try_load_app(context, args)
     if app is None:
-        return _ours()
+        return _load_cluster_group()
     if not current_app:  # as Flask does for an app's own commands
         context.with_resource(app.app_context())
-    return command_for(app)
+    return build_cluster_command(app)
 
 
 cluster = _EntryPoint(NAME, help=HELP)

@@ -185,11 +185,11 @@ class DataConflict(ClusterError):
             "kind": self.kind,
             "can_overwrite": self.can_overwrite,
             "seen": self.seen,
-            **{name: values and _clipped(values) for name, values in rows.items()},
+            **{name: values and _truncate_values(values) for name, values in rows.items()},
         }
 
 
-def _clipped(values: Values) -> Values:
+def _truncate_values(values: Values) -> Values:
     """Return values short enough for one message between the agents."""
     longest = max(16, _CONFLICT_CHARACTERS // max(1, len(values)))
     return {
@@ -260,7 +260,7 @@ def cause_of(error: BaseException) -> str:
         return error.message
     if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib wraps the original error
         return cause_of(wrapped)
-    if isinstance(error, OSError) and (cause := _system_cause(error)):
+    if isinstance(error, OSError) and (cause := _describe_system_error(error)):
         return Sentence("%(cause)s (%(path)s)", cause=cause, path=error.filename) if error.filename else cause
     if isinstance(error, EOFError):
         return _CLOSED
@@ -282,7 +282,7 @@ def cause_of_errno(number: int) -> str:
     return _CAUSES.get(number) or os.strerror(number)
 
 
-def _system_cause(error: OSError) -> str:
+def _describe_system_error(error: OSError) -> str:
     # ssl errors are matched by name, because the agent must not import ssl. Their numbers are not errno values.
     kinds = {kind.__name__ for kind in type(error).__mro__}
     if "gaierror" in kinds:

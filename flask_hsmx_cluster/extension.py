@@ -23,7 +23,7 @@ from .core.web.state import EXTENSION_KEY, AppState, UserName
 from .core.web.state import Action as Action
 from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
-from .entry_point import command_for
+from .entry_point import build_cluster_command
 from .errors import ConfigError
 from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
@@ -129,15 +129,15 @@ class HSMXCluster:
             )
         if permission is not None and not callable(permission):
             raise ConfigError("permission must be a callable.", "It is called with 'view' or 'administer'.")
-        user = user or self._user or _flask_login_user
+        user = user or self._user or _get_flask_login_user
         if not callable(user):
             raise ConfigError("user must be a callable.", "It returns the name of the present user, or None.")
         config = Config.load(
             app.config, firmware_version=self._firmware_version, register_blueprint=self._register_blueprint
         )
         database = HostDatabase(
-            _checked_database(self._db if db is None else db),
-            _checked_metadata(self._metadata if metadata is None else metadata),
+            _validate_database(self._db if db is None else db),
+            _validate_metadata(self._metadata if metadata is None else metadata),
             self._declarations,
             config.database_url,
             config.local_interfaces,
@@ -147,7 +147,7 @@ class HSMXCluster:
         app.extensions[EXTENSION_KEY] = _State(
             config, client, EventFeed(client, EVENTS_AT_ONCE), permission, user, parts, agent_config, self._hooks
         )
-        app.cli.add_command(command_for(app))
+        app.cli.add_command(build_cluster_command(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
         self._roles[config.control_socket] = RoleCache(config.control_socket)
@@ -304,8 +304,8 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         state_dir=str(config.state_dir),
         control_socket=str(config.control_socket),
         firmware_version=config.firmware(),
-        peer_path=_path_of("peer"),
-        pair_path=_path_of("pair"),
+        peer_path=_find_endpoint_path("peer"),
+        pair_path=_find_endpoint_path("pair"),
         http_port=config.http_port,
         heartbeat_port=config.heartbeat_port,
         allowed_uids=config.allowed_uids,
@@ -317,7 +317,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,
-        services=_services_json(app_state, hook_runner),
+        services=_serialise_services(app_state, hook_runner),
         pppd=str(config.pppd),
         own_addresses=config.own_addresses,
         firewall=config.firewall,
@@ -327,7 +327,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     )
 
 
-def _services_json(app_state: _State, hook_runner: Sequence[str]) -> str:
+def _serialise_services(app_state: _State, hook_runner: Sequence[str]) -> str:
     """Return services, hooks and checks as JSON; empty if there are none."""
     registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
@@ -342,7 +342,7 @@ def _services_json(app_state: _State, hook_runner: Sequence[str]) -> str:
     return services.to_json() if services else ""
 
 
-def _path_of(view: str) -> str:
+def _find_endpoint_path(view: str) -> str:
     """Return the URL path of a peer endpoint, wherever the host has put the blueprint."""
     for endpoint, function in current_app.view_functions.items():
         if getattr(function, "hsmx_relay", None) == view:
@@ -363,7 +363,7 @@ def _path_of(view: str) -> str:
     )
 
 
-def _flask_login_user() -> str | None:
+def _get_flask_login_user() -> str | None:
     """Return the name of Flask-Login's current user. ``get_id()`` is not asked: it may be a session's secret."""
     flask_login = sys.modules.get("flask_login")
     if flask_login is None or not hasattr(current_app, "login_manager"):
@@ -375,7 +375,7 @@ def _flask_login_user() -> str | None:
     return next((str(name) for name in names if name), None)
 
 
-def _checked_database(db: Any) -> Any:
+def _validate_database(db: Any) -> Any:
     if db is None or isinstance(db, Engine) or hasattr(type(db), "engine"):
         return db
     raise ConfigError(
@@ -384,7 +384,7 @@ def _checked_database(db: Any) -> Any:
     )
 
 
-def _checked_metadata(metadata: Any) -> MetaData | None:
+def _validate_metadata(metadata: Any) -> MetaData | None:
     if metadata is None or isinstance(metadata, MetaData):
         return metadata
     raise ConfigError(

@@ -22,13 +22,13 @@ class Base(DeclarativeBase):
     """Base of all models of the node store."""
 
 
-class _One:
+class _SingleRow:
     """A table of at most one row."""
 
     id: Mapped[int] = mapped_column(primary_key=True, default=1)
 
 
-class Identity(_One, Base):
+class Identity(_SingleRow, Base):
     """This gateway's node id, and the machine to which it is bound."""
 
     __tablename__ = "identity"
@@ -116,7 +116,7 @@ class SettingsRevision(Base):
     )
 
 
-def _of_revision() -> Mapped[str]:
+def _make_revision_key() -> Mapped[str]:
     return mapped_column(ForeignKey(SettingsRevision.digest, ondelete="CASCADE"), primary_key=True)
 
 
@@ -125,7 +125,7 @@ class RevisionNode(Base):
 
     __tablename__ = "revision_node"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     node_id: Mapped[str] = mapped_column(String(128))
     name: Mapped[str] = mapped_column(String(128))
@@ -136,7 +136,7 @@ class RevisionVirtualIP(Base):
 
     __tablename__ = "revision_virtual_ip"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -176,7 +176,7 @@ class RevisionReference(Base):
 
     __tablename__ = "revision_reference"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
 
@@ -186,7 +186,7 @@ class RevisionNetwork(Base):
 
     __tablename__ = "revision_network"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -200,7 +200,7 @@ class RevisionAlias(Base):
 
     __tablename__ = "revision_alias"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -212,7 +212,7 @@ class RevisionRoute(Base):
 
     __tablename__ = "revision_route"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     destination: Mapped[str] = mapped_column(String(64))
     via: Mapped[str] = mapped_column(String(64))
@@ -224,7 +224,7 @@ class RevisionPPPoE(Base):
 
     __tablename__ = "revision_pppoe"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(32))
     port: Mapped[str] = mapped_column(String(128))
@@ -242,7 +242,7 @@ class RevisionNotify(Base):
 
     __tablename__ = "revision_notify"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(200))
     kind: Mapped[str] = mapped_column(String(200))
@@ -265,7 +265,7 @@ class RevisionInterface(Base):
 
     __tablename__ = "revision_interface"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     port: Mapped[str] = mapped_column(String(128))
     apart: Mapped[bool]
@@ -273,7 +273,7 @@ class RevisionInterface(Base):
     address: Mapped[str] = mapped_column(String(64))
 
 
-class RevisionHead(_One, Base):
+class RevisionHead(_SingleRow, Base):
     """The applied, the prepared and the conflicting revision."""
 
     __tablename__ = "revision_head"
@@ -295,7 +295,7 @@ class RevisionAncestor(Base):
     digest: Mapped[str] = mapped_column(String(64))
 
 
-class Peer(_One, Base):
+class Peer(_SingleRow, Base):
     """The peer's latest report about itself."""
 
     __tablename__ = "peer"
@@ -318,7 +318,7 @@ class PeerMac(Base):
     mac: Mapped[str] = mapped_column(String(17))
 
 
-class Joining(_One, Base):
+class Joining(_SingleRow, Base):
     """An agreed join whose final answer has not arrived. Its revision is the prepared one."""
 
     __tablename__ = "joining"
@@ -328,7 +328,7 @@ class Joining(_One, Base):
     http_port: Mapped[int]
 
 
-class Pairing(_One, Base):
+class Pairing(_SingleRow, Base):
     """The current one-time pairing code."""
 
     __tablename__ = "pairing"
@@ -342,7 +342,7 @@ class Pairing(_One, Base):
     """Node id that has used the code; nobody else may then."""
 
 
-class ReservedTerm(_One, Base):
+class ReservedTerm(_SingleRow, Base):
     """The highest term that this gateway has reserved for becoming active."""
 
     __tablename__ = "reserved_term"
@@ -351,7 +351,7 @@ class ReservedTerm(_One, Base):
     counter: Mapped[int]
 
 
-class DataStanding(_One, Base):
+class DataStanding(_SingleRow, Base):
     """Whether this gateway's data may be older than the peer's, in case it starts without the peer."""
 
     __tablename__ = "data_standing"
@@ -366,7 +366,7 @@ class DataStanding(_One, Base):
     """Since when this gateway, active, confirms its writes alone; empty if it does not."""
 
 
-class Maintenance(_One, Base):
+class Maintenance(_SingleRow, Base):
     """The end of this gateway's maintenance, stored as a :class:`.core.linux.clock.Moment` to survive a reboot."""
 
     __tablename__ = "maintenance"
@@ -377,7 +377,7 @@ class Maintenance(_One, Base):
     wall: Mapped[str] = mapped_column(String(40))
 
 
-class Guide(_One, Base):
+class Guide(_SingleRow, Base):
     """The latest guided renewal of the gateways. Its progress is derived from their current state."""
 
     __tablename__ = "guide"

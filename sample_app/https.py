@@ -28,10 +28,10 @@ from cryptography.x509.oid import NameOID
 INSTALLED = "https.pem"
 IN_FORCE = "https-in-force.pem"
 #: Validity of the self-signed certificate that a gateway creates at its first start, days.
-FIRST_DAYS = 90
+FIRST_VALIDITY_DAYS = 90
 #: Longest certificate with its chain and key, bytes.
-MOST = 64 * 1024
-HANDSHAKE_S = 5.0
+MAX_CERTIFICATE_BYTES = 64 * 1024
+HANDSHAKE_TIMEOUT_S = 5.0
 #: Maximum number of concurrent connections.
 MAX_CONNECTIONS = 256
 
@@ -41,7 +41,7 @@ class CertificateRefused(ValueError):
 
 
 @dataclass(frozen=True)
-class Shown:
+class CertificateInfo:
     """The details of a certificate that a page shows."""
 
     fingerprint: str
@@ -84,21 +84,21 @@ def _name(text: str) -> x509.GeneralName:
         return x509.DNSName(text)
 
 
-def install(state: Path, content: bytes) -> Shown:
+def install(state: Path, content: bytes) -> CertificateInfo:
     """Store a certificate and its key for the next start.
 
     :raises CertificateRefused: they are invalid, or do not belong together.
     """
-    if len(content) > MOST:
+    if len(content) > MAX_CERTIFICATE_BYTES:
         raise CertificateRefused("This is too long for a certificate and its key.")
     try:
-        summary = _shown(content)
+        summary = _describe_certificate(content)
         with tempfile.NamedTemporaryFile(dir=state, prefix="https.", delete=False) as file:  # mode 0600
             file.write(content)
             file.flush()
             os.fsync(file.fileno())
         try:
-            context(Path(file.name))
+            make_tls_context(Path(file.name))
             os.replace(file.name, state / INSTALLED)
         except BaseException:
             os.unlink(file.name)
@@ -110,7 +110,7 @@ def install(state: Path, content: bytes) -> Shown:
     return summary
 
 
-def context(path: Path) -> ssl.SSLContext:
+def make_tls_context(path: Path) -> ssl.SSLContext:
     """Return the TLS context for a file with certificate and key.
 
     :raises ssl.SSLError: certificate and key do not belong together.
@@ -120,20 +120,20 @@ def context(path: Path) -> ssl.SSLContext:
     return tls_context
 
 
-def shown(state: Path, name: str) -> Shown | None:
+def shown(state: Path, name: str) -> CertificateInfo | None:
     """Return the details of a certificate file; None if it cannot be read."""
     try:
-        return _shown((state / name).read_bytes())
+        return _describe_certificate((state / name).read_bytes())
     except (OSError, ValueError):
         return None
 
 
-def _shown(content: bytes) -> Shown:
+def _describe_certificate(content: bytes) -> CertificateInfo:
     certificate = x509.load_pem_x509_certificates(content)[0]
     names: Iterable[x509.GeneralName] = ()
     with contextlib.suppress(x509.ExtensionNotFound):
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    return Shown(
+    return CertificateInfo(
         ":".join(f"{byte:02X}" for byte in certificate.fingerprint(hashes.SHA256())),
         certificate.subject.rfc4514_string(),
         certificate.issuer.rfc4514_string(),
@@ -142,7 +142,7 @@ def _shown(content: bytes) -> Shown:
     )
 
 
-class Terminator:
+class TLSProxy:
     """Terminates TLS, and forwards each connection to the web app."""
 
     def __init__(self, web_port: int) -> None:
@@ -154,7 +154,12 @@ class Terminator:
         ended = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ended.set)
         server = await asyncio.start_server(
-            self._connected, "0.0.0.0", port, ssl=encryption, ssl_handshake_timeout=HANDSHAKE_S, reuse_address=True
+            self._connected,
+            "0.0.0.0",
+            port,
+            ssl=encryption,
+            ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,
+            reuse_address=True,
         )
         async with server:
             await ended.wait()
@@ -190,14 +195,14 @@ def main() -> None:
     installed = state / INSTALLED
     if not installed.exists():
         name = os.environ["HSMX_CLUSTER_NODE_NAME"].lower().replace(" ", "-")
-        install(state, make(["wifi.seeblick.example", name], FIRST_DAYS))
+        install(state, make(["wifi.seeblick.example", name], FIRST_VALIDITY_DAYS))
     try:
-        encryption = context(installed)
+        encryption = make_tls_context(installed)
     except (OSError, ssl.SSLError) as error:
         sys.exit(f"{installed} cannot be used: {error}")
     certificate = x509.load_pem_x509_certificates(installed.read_bytes())[0]
     (state / IN_FORCE).write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-    asyncio.run(Terminator(80).serve(int(os.environ["FIRMWARE_HTTPS_PORT"]), encryption))
+    asyncio.run(TLSProxy(80).serve(int(os.environ["FIRMWARE_HTTPS_PORT"]), encryption))
 
 
 if __name__ == "__main__":

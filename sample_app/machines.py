@@ -26,7 +26,7 @@ NETWORK_UID = 61003
 _FIRST_REQUEST = "import urllib.request; urllib.request.urlopen('http://127.0.0.1/login').read()"
 
 
-def _addresses(gateway: Gateway) -> str:
+def _list_link_addresses(gateway: Gateway) -> str:
     """Return a gateway's addresses on the links, for the other one's firewall."""
     kinds = {"sync0": "sync", "backup0": "backup", "lan0": "service"}
     return ",".join(
@@ -54,7 +54,7 @@ class Machines:
             gateway.environment |= {
                 "HSMX_CLUSTER_NODE_NAME": f"Gateway {gateway.name.upper()}",
                 "FIRMWARE_SERVICES": "yes",
-                "FIRMWARE_OTHER_GATEWAY": _addresses(lab.other(gateway)),
+                "FIRMWARE_OTHER_GATEWAY": _list_link_addresses(lab.other(gateway)),
                 "FIRMWARE_STATE_DIR": str(gateway.directory / "home" / "firmware"),
                 "FIRMWARE_NETWORK_RESULT": str(self._report(gateway)),
                 "HSMX_CLUSTER_STATE_DIR": str(gateway.state),
@@ -64,7 +64,9 @@ class Machines:
                 gateway.declare_files(portal=[], **({"leases": []} if portal else {}))
                 gateway.environment["FIRMWARE_PORTAL_DIR"] = str(gateway.files / "portal")
             if self.internet:
-                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(asdict(self._site(gateway, self.internet)))
+                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(
+                    asdict(self._configure_portal(gateway, self.internet))
+                )
             folder = self._report(gateway).parent
             folder.mkdir(mode=0o750)
             os.chown(folder, NETWORK_UID, GROUP)
@@ -108,7 +110,7 @@ class Machines:
             daemon.wait()
         self._daemons.clear()
 
-    def _site(self, gateway: Gateway, internet: Internet) -> Site:
+    def _configure_portal(self, gateway: Gateway, internet: Internet) -> Site:
         outside = self.lab.outside
         leases = gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(

@@ -65,13 +65,13 @@ def plain_line(text: str) -> str:
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text) if _CONTROL.search(text) else text
 
 
-def plain_event(event: EventJson) -> EventJson:
-    """Return an event whose texts are each a :func:`plain_line`. Versions 0.1 and 0.2 have stored rows' values."""
+def sanitise_event(event: EventJson) -> EventJson:
+    """Return an event whose texts are each a :func:`sanitise_line`. Versions 0.1 and 0.2 have stored rows' values."""
     return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(item) for item in event["evidence"]]}
 
 
 def sanitise(record: logging.LogRecord) -> bool:
-    """A filter that makes each message one :func:`plain_line`, also those of the exceptions in a traceback."""
+    """A filter that makes each message one :func:`sanitise_line`, also those of the exceptions in a traceback."""
     with suppress(TypeError, ValueError, KeyError):  # the handler reports a malformed record
         message = record.getMessage()
         if (line := plain_line(message)) != message:
@@ -114,7 +114,12 @@ class RepeatedErrorFilter(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if not record.exc_info or record.exc_info[0] is None:
             return True
-        key = record.name, _mask_numbers(record.getMessage()), record.exc_info[0], _raising_line(record.exc_info[2])
+        key = (
+            record.name,
+            _mask_numbers(record.getMessage()),
+            record.exc_info[0],
+            _find_raising_line(record.exc_info[2]),
+        )
         now = time.monotonic()
         at, more = self._seen.get(key, (-ERROR_REPEAT_INTERVAL_S, 0))
         if now - at < ERROR_REPEAT_INTERVAL_S:
@@ -178,7 +183,7 @@ def _mask_numbers(text: str) -> str:
     return re.sub(r"\d+", "0", text)
 
 
-def _raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
+def _find_raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
     while traceback is not None and traceback.tb_next is not None:
         traceback = traceback.tb_next
     return traceback and (traceback.tb_frame.f_code.co_filename, traceback.tb_lineno)

@@ -15,7 +15,7 @@ REDACTED = "[redacted]"
 #: Shorter secrets are not redacted in free text: they would be cut out of ordinary words, which reveals them.
 SHORTEST_SECRET = 4
 #: A part of a URL's path or query counts as a token from this length on.
-SHORTEST_TOKEN = 12
+MIN_TOKEN_LENGTH = 12
 _SECRET_WORDS = r"password|passwd|passphrase|secret|token|api[_-]?key"
 _SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
 #: Patterns of secrets that are not in the current settings, each with its replacement.
@@ -63,7 +63,7 @@ def secrets_in(data: Any) -> set[str]:
     """Return the secrets in JSON data, in each form in which a message may quote them."""
     return {
         form
-        for secret in _secrets_in(data)
+        for secret in _iter_secrets(data)
         if len(secret) >= SHORTEST_SECRET
         for form in (
             secret,
@@ -122,14 +122,14 @@ def redacted(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
     return [redacted(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
 
 
-def _secrets_in(data: Any) -> Iterator[str]:
+def _iter_secrets(data: Any) -> Iterator[str]:
     """Yield the values of secret keys, and the passwords, paths and queries of URLs."""
     if isinstance(data, dict):
         yield from (value for key, value in data.items() if isinstance(value, str) and _SECRET_KEY.search(key))
         data = list(data.values())
     if isinstance(data, list | tuple):
         for item in data:
-            yield from _secrets_in(item)
+            yield from _iter_secrets(item)
     elif isinstance(data, str) and "://" in data:
         with suppress(ValueError):
             url = urlsplit(data)
@@ -137,4 +137,4 @@ def _secrets_in(data: Any) -> Iterator[str]:
             yield from re.findall(rf"(?:{_SECRET_WORDS})=([^&]+)", url.query)
             if url.scheme.startswith("http"):  # a server's reply may quote a token without the rest of the URL
                 pieces = re.split("[/&=]", f"{url.path}/{url.query}")
-                yield from (url.path, url.query, *(piece for piece in pieces if len(piece) >= SHORTEST_TOKEN))
+                yield from (url.path, url.query, *(piece for piece in pieces if len(piece) >= MIN_TOKEN_LENGTH))

@@ -133,7 +133,7 @@ def read(hint: Any, data: object) -> Any:
     :raises ValueError: the data does not fit. The message names the field, but never quotes a ``str``: it may be a
         password.
     """
-    return _reader(hint)(data)
+    return _build_reader(hint)(data)
 
 
 def write(value: Any) -> Any:
@@ -146,7 +146,7 @@ def write(value: Any) -> Any:
         return str(value)
     if hasattr(value, "__dataclass_fields__"):
         data = {}
-        for name, omitted in _written(value.__class__):
+        for name, omitted in _list_written_fields(value.__class__):
             item = getattr(value, name)
             if omitted is MISSING or item != omitted:
                 data[name] = item if type(item) is str else write(item)
@@ -183,7 +183,7 @@ class JsonConfig:
 
 
 @cache
-def _written(cls: Any) -> list[tuple[str, object]]:
+def _list_written_fields(cls: Any) -> list[tuple[str, object]]:
     """Return the name of each field, with the value at which it is omitted."""
     hints = get_type_hints(cls, include_extras=True)
     return [
@@ -210,7 +210,7 @@ _PARSERS: dict[Any, _Reader] = {
 
 
 @cache
-def _reader(hint: Any) -> _Reader:
+def _build_reader(hint: Any) -> _Reader:
     origin = get_origin(hint)
     args = get_args(hint)
     if hint in (Any, object):
@@ -222,23 +222,23 @@ def _reader(hint: Any) -> _Reader:
     if hint is float:  # excludes NaN, infinity and integers that overflow a float
         return lambda data: data if type(data) in (int, float) and abs(data) < 1e308 else _refuse("a number")
     if parse := hint if isinstance(hint, EnumType) else _PARSERS.get(hint):
-        read_text = _reader(Text)
+        read_text = _build_reader(Text)
         return lambda data: parse(read_text(data))
     if origin is Literal:
-        return _constrained(_reader(args[0].__class__), one_of(*args))
+        return _build_constrained_reader(_build_reader(args[0].__class__), one_of(*args))
     if origin in (Annotated, NotRequired):
-        base = next(filter(callable, args[1:]), None) or _reader(args[0])
-        return reduce(_constrained, (arg for arg in args if isinstance(arg, Constraint)), base)
+        base = next(filter(callable, args[1:]), None) or _build_reader(args[0])
+        return reduce(_build_constrained_reader, (arg for arg in args if isinstance(arg, Constraint)), base)
     if origin in (tuple, list, Sequence):
-        return _sequence(tuple if origin is tuple else list, args)
+        return _build_sequence_reader(tuple if origin is tuple else list, args)
     if origin in (dict, Mapping):
-        return _mapping(*map(_reader, args))
+        return _build_mapping_reader(*map(_build_reader, args))
     if NoneType in args:
-        read_value = _reader(reduce(or_, (arg for arg in args if arg is not NoneType)))
+        read_value = _build_reader(reduce(or_, (arg for arg in args if arg is not NoneType)))
         return lambda data: None if data is None else read_value(data)
     if origin in (Union, UnionType):
-        return _first_fit([_reader(choice) for choice in args])
-    return _record(hint)
+        return _build_union_reader([_build_reader(choice) for choice in args])
+    return _build_record_reader(hint)
 
 
 def is_written_as_text(hint: object) -> bool:
@@ -246,7 +246,7 @@ def is_written_as_text(hint: object) -> bool:
     return isinstance(hint, EnumType) or hint in _PARSERS
 
 
-def _first_fit(readers: list[_Reader]) -> _Reader:
+def _build_union_reader(readers: list[_Reader]) -> _Reader:
     def read_choice(data: Any) -> Any:
         for read_value in readers[:-1]:
             with suppress(ValueError):
@@ -256,7 +256,7 @@ def _first_fit(readers: list[_Reader]) -> _Reader:
     return read_choice
 
 
-def _constrained(read_value: _Reader, constraint: Constraint) -> _Reader:
+def _build_constrained_reader(read_value: _Reader, constraint: Constraint) -> _Reader:
     def read_constrained(data: Any) -> Any:
         try:
             fits = constraint.test(data)
@@ -267,23 +267,25 @@ def _constrained(read_value: _Reader, constraint: Constraint) -> _Reader:
     return read_constrained
 
 
-def _sequence(make: Any, args: tuple[Any, ...]) -> _Reader:
-    readers = [_reader(arg) for arg in args if arg is not ...]
+def _build_sequence_reader(make: Any, args: tuple[Any, ...]) -> _Reader:
+    readers = [_build_reader(arg) for arg in args if arg is not ...]
     fixed = make is tuple and ... not in args
 
     def read_sequence(data: Any) -> Any:
         if not isinstance(data, (list, tuple)) or (fixed and len(data) != len(readers)):
             _refuse(f"a list of {len(readers)}" if fixed else "a list")
-        return make(map(_at, range(len(data)), cycle(readers), data))
+        return make(map(_read_at_key, range(len(data)), cycle(readers), data))
 
     return read_sequence
 
 
-def _mapping(read_key: _Reader, read_item: _Reader) -> _Reader:
-    return lambda data: {read_key(key): _at(key, read_item, item) for key, item in _object(data).items()}
+def _build_mapping_reader(read_key: _Reader, read_item: _Reader) -> _Reader:
+    return lambda data: {
+        read_key(key): _read_at_key(key, read_item, item) for key, item in _require_object(data).items()
+    }
 
 
-def fields_of(record: Any) -> tuple[dict[str, object], set[str]]:
+def get_fields(record: Any) -> tuple[dict[str, object], set[str]]:
     """Return the type hint of each field of a dataclass or TypedDict, and the names of the required fields."""
     hints = get_type_hints(record, include_extras=True)
     if is_typeddict(record):  # __required_keys__ overlooks NotRequired in postponed annotations
@@ -292,32 +294,32 @@ def fields_of(record: Any) -> tuple[dict[str, object], set[str]]:
     return hints, required | {name for name, hint in hints.items() if REQUIRED in get_args(hint)}
 
 
-def _record(cls: Any) -> _Reader:
+def _build_record_reader(cls: Any) -> _Reader:
     """Return the reader of a dataclass or TypedDict."""
-    hints, required = fields_of(cls)
-    readers = {name: _reader(hint) for name, hint in hints.items()}
+    hints, required = get_fields(cls)
+    readers = {name: _build_reader(hint) for name, hint in hints.items()}
     refuses_unknown = getattr(cls, "refuses_unknown_keys", False)
     keeps_unknown = getattr(cls, "unknown_keys_are_kept", False)
 
     def read_record(data: Any) -> Any:
-        if not _object(data).keys() >= required:
+        if not _require_object(data).keys() >= required:
             _refuse(f"the key {min(required - data.keys())}")
         if refuses_unknown and (unknown := data.keys() - readers):
             _refuse(f"no key {min(map(str, unknown))!r:.40}")
-        known = {name: _at(name, readers[name], item) for name, item in data.items() if name in readers}
+        known = {name: _read_at_key(name, readers[name], item) for name, item in data.items() if name in readers}
         return {**data, **known} if keeps_unknown else cls(**known)
 
     return read_record
 
 
-def _at(key: object, read_value: _Reader, data: Any) -> Any:
+def _read_at_key(key: object, read_value: _Reader, data: Any) -> Any:
     try:
         return read_value(data)
     except ValueError as error:
         raise ValueError(f"{key!s:.40}: {error}") from None
 
 
-def _object(data: Any) -> Any:
+def _require_object(data: Any) -> Any:
     return data if isinstance(data, (dict, Mapping)) else _refuse("an object")
 
 

@@ -193,7 +193,7 @@ def check_firewall(host: Machine) -> list[Finding] | None:
 
 def check_firmware(host: Machine) -> list[Finding]:
     """Check the packages, and that neither the agent nor this command has failed to load the app."""
-    return [*check_packages(host), *host_app.load_findings(host.status)]
+    return [*check_packages(host), *host_app.list_load_failures(host.status)]
 
 
 def check_packages(_host: Machine) -> list[Finding]:
@@ -251,8 +251,8 @@ def _check_unit(host: Machine) -> Iterator[Finding]:
     except ClusterError:
         yield Finding("unit_missing", "The agent's systemd unit is not installed.", INSTALL)
         return
-    for key, present, wanted in unit.differences(text):
-        why = f": {unit.WHY[key]}" if key in unit.WHY else ""
+    for key, present, wanted in unit.find_differences(text):
+        why = f": {unit.CONSEQUENCES[key]}" if key in unit.CONSEQUENCES else ""
         yield Finding(
             "unit_old",
             f"The agent's unit has {key}={present}, but this version needs {wanted}{why}.",

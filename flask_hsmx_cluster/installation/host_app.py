@@ -74,7 +74,7 @@ def find_state_dir() -> Path:
     if configured := os.environ.get(ConfigVars.STATE_DIR):
         return Path(configured)
     with suppress(OSError):
-        return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
+        return Path(unit.read_state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
     return Path(DEFAULT_STATE_DIR)
 
 
@@ -138,14 +138,14 @@ def needs_app(args: Sequence[str]) -> bool:
     return " ".join(args[:1]) not in WITHOUT_APP and " ".join(args[:2]) not in WITHOUT_APP
 
 
-def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
+def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     """Return the app; None if it cannot be loaded. The command then runs in a substitute app, or gets the error."""
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
     optional = has_agent and not needs_app(args)
     try:
-        with _time_limit(args) if optional else nullcontext():
+        with _limit_load_time(args) if optional else nullcontext():
             return info.load_app()
     except (Exception, SystemExit) as error:
         # Help needs no app. Other commands get the same error, without running the host's code twice.
@@ -160,7 +160,7 @@ def try_loading(context: click.Context, args: Sequence[str]) -> Flask | None:
 
 
 @contextmanager
-def _time_limit(args: Sequence[str]) -> Iterator[None]:
+def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
     """Exec ``hsmx-cluster`` if the block takes too long.
 
     An exception could not interrupt a wait in a database driver.
@@ -190,14 +190,16 @@ def make_substitute(failure: Failure | None) -> Flask:
     extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
     if saved is not None:  # the support file searches this configuration for secrets to redact
         app.config.update({f"ENVIRONMENT_{name}": value for name, value in saved.variables.items()})
-    app.extensions[EXTENSION_KEY] = replace(app.extensions[EXTENSION_KEY], agent_config=partial(_require_saved, saved))
+    app.extensions[EXTENSION_KEY] = replace(
+        app.extensions[EXTENSION_KEY], agent_config=partial(_require_saved_config, saved)
+    )
     app.extensions[_FAILURE_KEY] = failure
     if failure is not None:
         click.echo(f"The app cannot be loaded: {failure.cause}. Going on with the agent in {state_dir}.", err=True)
     return app
 
 
-def _require_saved(saved: AppConfig | None) -> AgentConfig:
+def _require_saved_config(saved: AppConfig | None) -> AgentConfig:
     """Return the agent's last good configuration, in the place of the app's."""
     if saved is None:
         raise ConfigError(
@@ -207,7 +209,7 @@ def _require_saved(saved: AppConfig | None) -> AgentConfig:
     return saved.agent
 
 
-def load_findings(status: Status | None) -> list[Finding]:
+def list_load_failures(status: Status | None) -> list[Finding]:
     """Return why the agent, or else this command, cannot load the app.
 
     :param status: the agent's; None if it does not answer.

@@ -76,7 +76,7 @@ class Change:
     now: str
 
 
-def app_path(given: str | None) -> str:
+def find_app_path(given: str | None) -> str:
     """Return the value of ``FLASK_APP`` by which the present app is found from any directory.
 
     :param given: the typed value; with None, Flask looks for a file in the current directory.
@@ -89,7 +89,7 @@ def app_path(given: str | None) -> str:
     return (os.path.realpath(path) if path and is_local else path) + name
 
 
-def flask_command() -> tuple[str, ...]:
+def find_flask_command() -> tuple[str, ...]:
     """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment."""
     beside = Path(sys.executable).with_name("flask")
     return (str(beside),) if beside.exists() else (sys.executable, "-m", "flask")
@@ -321,8 +321,8 @@ def site_of(config: Config, app: str | None, environment_files: Sequence[str]) -
     :param environment_files: empty: those that the installed unit has.
     """
     return unit.Site(
-        app_path(app),
-        flask_command(),
+        find_app_path(app),
+        find_flask_command(),
         str(config.state_dir),
         tuple(environment_files),
         tuple(tree.path for tree in config.files.trees),

@@ -19,7 +19,7 @@ _NOT_COMPARED = re.compile(
     "CapabilityBoundingSet|NoNewPrivileges|Protect.*|Private.*|Restrict.*|Lock.*|Sys.*"
 )
 #: The consequence of a missing setting, unless it is obvious.
-WHY = {
+CONSEQUENCES = {
     "KillMode": "a stop would end services and database connections before the failover",
     "ExecReload": "the agent could not be restarted without a failover",
     "AmbientCapabilities": "the agent could not set addresses",
@@ -66,7 +66,7 @@ def render(site: Site, shipped: str | None = None) -> str:
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*_other_variables(former), _quote(f"FLASK_APP={site.app}")],
+        "Environment": [*_list_other_variables(former), _quote(f"FLASK_APP={site.app}")],
         "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
@@ -80,7 +80,7 @@ def render(site: Site, shipped: str | None = None) -> str:
     site_settings = {key: lines for key, lines in former.items() if key not in defaults}
     if site.environment_files:
         site_settings["EnvironmentFile"] = [_escape(path) for path in site.environment_files]
-    site_settings["ReadWritePaths"] = _writable_paths(
+    site_settings["ReadWritePaths"] = _list_writable_paths(
         [] if in_var_lib else [site.state_dir], site.writes, site_settings.get("ReadWritePaths", [])
     )
     lines = []
@@ -95,12 +95,12 @@ def render(site: Site, shipped: str | None = None) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _other_variables(former: dict[str, list[str]]) -> list[str]:
+def _list_other_variables(former: dict[str, list[str]]) -> list[str]:
     """Return the lines of a unit that set variables other than ``FLASK_APP``."""
     return [line for line in former.get("Environment", []) if re.search(r"(?:^|\s)[\"']?(?!FLASK_APP=)\w+=", line)]
 
 
-def _writable_paths(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
+def _list_writable_paths(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
     """Return ``ReadWritePaths``: required paths, then optional ones, which may be on an unmounted disk."""
     required = [_quote(path) for path in needed]
     optional = [*map(_quote, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
@@ -131,7 +131,7 @@ def read(text: str, section: str = "Service") -> dict[str, list[str]]:
     return settings
 
 
-def state_dir(installed: str) -> str:
+def read_state_dir(installed: str) -> str:
     """Return the state directory that :func:`render` put into a unit; empty if it names none."""
     settings = read(installed)
     if names := settings.get("StateDirectory"):
@@ -141,7 +141,7 @@ def state_dir(installed: str) -> str:
     return path if path.startswith("/") else ""
 
 
-def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
+def find_differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
     """Yield key, installed value and shipped value of each setting that differs.
 
     :param installed: the unit with its drop-ins behind it.

@@ -15,10 +15,10 @@ _SENDER_AT = 28
 _TARGET_AT = 38
 
 
-def _ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
+def _build_ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
     """Return the frames of an IPv4 address from a template: scapy takes 0.5 ms each, and there may be thousands."""
     packed = ip_address(address).packed
-    announcements = [bytearray(frame) for frame in _arp_templates(mac, asker)]
+    announcements = [bytearray(frame) for frame in _build_arp_templates(mac, asker)]
     for frame in announcements[:-1]:
         frame[_SENDER_AT : _SENDER_AT + 4] = packed
     for frame in announcements:
@@ -27,7 +27,7 @@ def _ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
 
 
 @cache
-def _arp_templates(mac: str, asker: str) -> tuple[bytes, ...]:
+def _build_arp_templates(mac: str, asker: str) -> tuple[bytes, ...]:
     """Return templates of both announcements and the probe, with 0.0.0.0 as the placeholder."""
     from scapy.layers.l2 import ARP, Ether
 
@@ -44,7 +44,7 @@ def _arp_templates(mac: str, asker: str) -> tuple[bytes, ...]:
     )
 
 
-def _ipv6_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+def _build_ipv6_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     from scapy.layers.inet6 import ICMPv6ND_NA, ICMPv6ND_NS, ICMPv6NDOptDstLLAddr, IPv6
     from scapy.layers.l2 import Ether
     from scapy.utils6 import in6_getnsma, in6_getnsmac
@@ -69,16 +69,18 @@ def main() -> None:
     logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # scapy's warnings about routes are irrelevant here
     for line in sys.stdin:
         try:
-            built: list[list[str]] | str = [[frame.hex() for frame in _build(*request)] for request in json.loads(line)]
+            built: list[list[str]] | str = [
+                [frame.hex() for frame in _build_frames(*request)] for request in json.loads(line)
+            ]
         except Exception as error:
             built = f"{type(error).__name__}: {error}"
         print(json.dumps(built), flush=True)
 
 
-def _build(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+def _build_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     if ip_address(address).version == 4:
-        return _ipv4_frames(address, mac, asker)
-    return _ipv6_frames(address, mac, router, asker)
+        return _build_ipv4_frames(address, mac, asker)
+    return _build_ipv6_frames(address, mac, router, asker)
 
 
 if __name__ == "__main__":

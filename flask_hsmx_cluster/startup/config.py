@@ -53,7 +53,7 @@ def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             directory = state_dir.stat()
             owners = {0, os.geteuid() if to_run else directory.st_uid}
-            _require_protected(directory, os.fstat(file.fileno()), owners)
+            _require_trusted_owner(directory, os.fstat(file.fileno()), owners)
             config = AppConfig.from_json(file.read(MAX_FILE_BYTES).decode(errors="replace"))
         if not state_dir.samefile(config.agent.state_dir):
             raise ConfigError("it was saved in another directory")
@@ -75,7 +75,7 @@ def take_next(state_dir: Path) -> AppConfig | None:
     return config
 
 
-def _require_protected(directory: os.stat_result, file: os.stat_result, owners: set[int]) -> None:
+def _require_trusted_owner(directory: os.stat_result, file: os.stat_result, owners: set[int]) -> None:
     if not stat.S_ISREG(file.st_mode):
         raise ConfigError("it is not a regular file")
     if any(entry.st_uid not in owners or entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for entry in (directory, file)):

@@ -64,7 +64,7 @@ class StartupManager(Manager):
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
         if self._loader is not None:
-            self._collect(self._loader)
+            self._collect_report(self._loader)
         elif self._loaded is None:
             self._start_loader()
         if self._loaded is None:
@@ -90,7 +90,7 @@ class StartupManager(Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         if self._loaded is None:
-            yield _not_loaded_alarm(self._failure)
+            yield _build_not_loaded_alarm(self._failure)
         elif (refusal := self._restart_refusal) is not None:
             yield Alarm(
                 "app_changed",
@@ -128,21 +128,21 @@ class StartupManager(Manager):
     def _back_off(self) -> None:
         self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
 
-    def _collect(self, loader: Loader) -> None:
+    def _collect_report(self, loader: Loader) -> None:
         if (report := loader.poll()) is not None:
             self._loader = None
-            self._accept(report)
+            self._accept_config(report)
         elif not self._killed and self._clock() >= self._kill_at:
             loader.kill()
             self._killed = True
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
-    def _accept(self, report: Report) -> None:
+    def _accept_config(self, report: Report) -> None:
         self._loaded = report.config
         self._failure = None if self._killed else report.failure
 
 
-def _not_loaded_alarm(failure: Failure | None) -> Alarm:
+def _build_not_loaded_alarm(failure: Failure | None) -> Alarm:
     """Return the alarm for an app that failed to load. A failure of None means that the app is slow or hangs."""
     if failure is None:
         return Alarm(

@@ -36,13 +36,13 @@ def main() -> int:
         print("The lab needs root, for its network namespaces: sudo sample_app/run", file=sys.stderr)
         return 2
     try:
-        return tour.run(options.json) if options.tour else show(options.port)
+        return tour.run(options.json) if options.tour else run_lab(options.port)
     except LabError as error:
         print(f"The lab gave up: {error}", file=sys.stderr)
         return 1
 
 
-def show(first_port: int) -> int:
+def run_lab(first_port: int) -> int:
     """Run the lab until SIGINT or SIGTERM."""
     print("Starting two gateways, a client and a router ...", flush=True)
     with contextlib.ExitStack() as stack:

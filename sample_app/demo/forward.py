@@ -17,10 +17,10 @@ from ..lab import LabError, Namespace
 #: Maximum number of concurrent connections over all forwarded ports.
 MAX_CONNECTIONS = 128
 #: How long a gateway may take to accept a connection, s; and to acknowledge what was sent, ms.
-CONNECT_S = 2.0
-ACKNOWLEDGE_MS = 3000
+CONNECT_TIMEOUT_S = 2.0
+ACK_TIMEOUT_MS = 3000
 #: After this long without a byte in either direction a connection is closed, s.
-IDLE_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 
 _SORRY = """HTTP/1.1 502 Bad Gateway\r\nContent-Type: text/html; charset=utf-8\r\nConnection: close\r\n\r\n\
 <!doctype html><html lang="en"><head><meta charset="utf-8">
@@ -103,7 +103,7 @@ class Forwarder:
         self._open += 1
         try:
             try:
-                far_reader, far_writer = await asyncio.wait_for(self._connect(target), CONNECT_S)
+                far_reader, far_writer = await asyncio.wait_for(self._connect(target), CONNECT_TIMEOUT_S)
             except (OSError, TimeoutError, LabError):
                 await self._apologise(target, reader, writer)
                 return
@@ -119,7 +119,7 @@ class Forwarder:
         connection = self._client.socket(socket.AF_INET, socket.SOCK_STREAM)
         try:
             connection.setblocking(False)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACKNOWLEDGE_MS)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
             await self._loop.sock_connect(connection, (target.address, target.port))
             return await asyncio.open_connection(sock=connection)
         except BaseException:
@@ -138,7 +138,7 @@ class Forwarder:
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     try:
-        while data := await asyncio.wait_for(reader.read(65536), IDLE_S):
+        while data := await asyncio.wait_for(reader.read(65536), IDLE_TIMEOUT_S):
             writer.write(data)
             await writer.drain()
     except TimeoutError:

@@ -15,13 +15,13 @@ from ..lab.namespace import TIMEOUT_S
 from ..machines import APP, Machines
 
 #: How long a gateway that came back is watched for a fail-back that must not happen, s.
-WATCH_S = 4
+FAILBACK_WATCH_DURATION_S = 4
 #: The firmware's limit for a guest is 10 Mbit/s. A download that is faster than this had none.
 UNLIMITED_MBIT = 12
 
 
 @dataclass(frozen=True)
-class Stay:
+class GuestState:
     """The guest's state after a step: repeated portal redirects, download speed, and accounted time."""
 
     logins_lost: int
@@ -29,7 +29,7 @@ class Stay:
     accounted_s: int
 
     @classmethod
-    def of(cls, guest: Guest) -> Stay:
+    def measure(cls, guest: Guest) -> GuestState:
         """Measure the guest's state.
 
         :raises LabError: login, limit or accounting did not go on.
@@ -58,7 +58,7 @@ class Step:
     outage_ms: float | None
     active: str
     problem: str = ""
-    guest: Stay | None = None
+    guest: GuestState | None = None
 
 
 class Tour:
@@ -88,7 +88,7 @@ class Tour:
             ]
             for step, act, active, both in plan:
                 say(step)
-                if not self._step(pinger, step, act, active, both):
+                if not self._run_step(pinger, step, act, active, both):
                     break
         return self.steps
 
@@ -99,13 +99,13 @@ class Tour:
             form(self.lab, ipv6=False)
             self._expect(self.lab.a, both=True)
             say("a guest logs in at the portal with a voucher, and surfs from now on")
-            stay = Stay.of(self.machines.check_in())
+            stay = GuestState.measure(self.machines.check_in())
         except (LabError, CommandFailed) as error:
             problem = str(error)
-        self.steps.append(Step("form the cluster", not problem, None, self._active(), problem, stay))
+        self.steps.append(Step("form the cluster", not problem, None, self._find_active(), problem, stay))
         return not problem
 
-    def _step(self, pinger: Pinger, step: str, act: Callable[[], float], active: Gateway, both: bool) -> bool:
+    def _run_step(self, pinger: Pinger, step: str, act: Callable[[], float], active: Gateway, both: bool) -> bool:
         """Do one step.
 
         :param active: who has to be the active afterwards.
@@ -114,30 +114,30 @@ class Tour:
         problem = ""
         outage = stay = None
         try:
-            voucher = self._sell()
+            voucher = self._sell_voucher()
             at = act()
             self._expect(active, both)
             if "no fail-back" in step:
-                time.sleep(WATCH_S)
+                time.sleep(FAILBACK_WATCH_DURATION_S)
                 self._expect(active, both)
             until = time.monotonic()
             pinger.wait_for_reply(until)  # the client's outage ends only with this reply
             outage = pinger.outage_ms(at, within_s=until - at)
-            if not self._valid(voucher, active):
+            if not self._is_voucher_valid(voucher, active):
                 raise LabError(f"voucher {voucher}, sold a moment before, is not valid on {active.node_name}")
-            stay = Stay.of(self.machines.guest) if self.machines.guest else None
+            stay = GuestState.measure(self.machines.guest) if self.machines.guest else None
         except (LabError, CommandFailed) as error:
             problem = str(error)
         measured = round(outage, 1) if outage is not None and math.isfinite(outage) else None
-        self.steps.append(Step(step, not problem, measured, self._active(), problem, stay))
+        self.steps.append(Step(step, not problem, measured, self._find_active(), problem, stay))
         return not problem
 
-    def _sell(self) -> str:
+    def _sell_voucher(self) -> str:
         """Sell a voucher on the active gateway, as its firmware does, and return the code."""
         (active,) = (gateway for gateway in self.lab.gateways if gateway.role() == "active")
         return sell_voucher(active, "sold during the tour")
 
-    def _valid(self, voucher: str, gateway: Gateway) -> bool:
+    def _is_voucher_valid(self, voucher: str, gateway: Gateway) -> bool:
         with gateway.postgres_in_place().connect(user="hsmx") as connection:
             return connection.execute("SELECT 1 FROM voucher WHERE code = %s", (voucher,)).fetchone() is not None
 
@@ -152,14 +152,14 @@ class Tour:
         other = self.lab.other(active)
         deadline = time.monotonic() + TIMEOUT_S
         while True:
-            problems = self._problems(active, other)
+            problems = self._list_problems(active, other)
             if not problems:
                 return
             if time.monotonic() > deadline:
                 raise LabError("; ".join(problems))
             time.sleep(0.1)
 
-    def _problems(self, active: Gateway, other: Gateway) -> list[str]:
+    def _list_problems(self, active: Gateway, other: Gateway) -> list[str]:
         address = self.lab.virtual_ip
         checks = (
             (active.role() == "active", f"{active.node_name} is {active.role()}, not active"),
@@ -169,7 +169,7 @@ class Tour:
         )
         return [problem for fine, problem in checks if not fine]
 
-    def _active(self) -> str:
+    def _find_active(self) -> str:
         active = [gateway.name.upper() for gateway in self.lab.gateways if gateway.role() == "active"]
         return " and ".join(active) or "none"
 
@@ -188,11 +188,11 @@ def run(as_json: bool) -> int:
             steps = Tour(lab, machines).run(say)
         finally:
             machines.close()
-    print(json.dumps({"steps": [asdict(step) for step in steps]}, indent=2) if as_json else table(steps))
+    print(json.dumps({"steps": [asdict(step) for step in steps]}, indent=2) if as_json else format_table(steps))
     return 0 if steps and all(step.held for step in steps) and len(steps) == 6 else 1
 
 
-def table(steps: list[Step]) -> str:
+def format_table(steps: list[Step]) -> str:
     """Return the steps as a table for people."""
     width = max(len(step.step) for step in steps)
     lines = [

@@ -47,7 +47,7 @@ def user_name() -> str | None:
     return user.name if user else None
 
 
-def local_target(target: str) -> str:
+def sanitise_redirect_target(target: str) -> str:
     """Return the path to go to after login; anything but a path on this gateway becomes the dashboard."""
     parts = urlsplit(target)
     plain = target.startswith("/") and not target.startswith(("//", "/\\")) and target.isprintable()

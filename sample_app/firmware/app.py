@@ -55,17 +55,17 @@ def create_app(config: Mapping[str, Any] | None = None) -> Flask:
         app.config.setdefault("HSMX_CLUSTER_HOOKS", services.HOOKS)
     cluster = HSMXCluster(permission=permits, user=user_name)
     cluster.init_app(app, db)
-    cluster.firewall_rules(lambda: firewall.as_stated(db.session.scalars(_RULES)))
+    cluster.firewall_rules(lambda: firewall.export_allow_rules(db.session.scalars(_RULES)))
     app.extensions["firmware_cluster"] = cluster
     app.register_error_handler(HTTPException, _show_error)
-    app.context_processor(_for_every_page)
-    app.add_template_filter(_day, "day")
-    app.after_request(_protect)
-    app.wsgi_app = _Prepared(app, app.wsgi_app)  # type: ignore[method-assign]
+    app.context_processor(_build_template_context)
+    app.add_template_filter(_format_date, "day")
+    app.after_request(_add_security_headers)
+    app.wsgi_app = _FirstRequestSetup(app, app.wsgi_app)  # type: ignore[method-assign]
     return app
 
 
-class _Prepared:
+class _FirstRequestSetup:
     """Fills the state directory before the first request is answered."""
 
     def __init__(self, app: Flask, inner: WSGIApplication) -> None:
@@ -90,17 +90,17 @@ def prepare(app: Flask) -> None:
     # Workers start together. One creates the data while the others wait.
     with open(state / "prepare.lock", "w") as lock, app.app_context():
         fcntl.flock(lock, fcntl.LOCK_EX)
-        app.secret_key = app.secret_key or _secret_key(state / "secret-key")
+        app.secret_key = app.secret_key or _load_secret_key(state / "secret-key")
         Base.metadata.create_all(db.engine)
         if db.session.scalar(select(Language.id)) is None:
             db.session.add_all(demo_rows(app.config["FIRMWARE_NAME"], _demo_day(app.config["FIRMWARE_DEMO_DATE"])))
-            _count_on_from_demo_rows()
-            db.session.add_all(firewall.seeds(app.config))
+            _advance_sequences()
+            db.session.add_all(firewall.make_default_rules(app.config))
             db.session.commit()
         firewall.save(state, db.session.scalars(_RULES))
 
 
-def _count_on_from_demo_rows() -> None:
+def _advance_sequences() -> None:
     """Advance PostgreSQL's sequences past the ids of the demo rows."""
     if db.engine.dialect.name != "postgresql":
         return
@@ -113,7 +113,7 @@ def _count_on_from_demo_rows() -> None:
             db.session.execute(moved)
 
 
-def _secret_key(path: Path) -> str:
+def _load_secret_key(path: Path) -> str:
     try:
         return path.read_text()
     except FileNotFoundError:
@@ -128,12 +128,12 @@ def _demo_day(text: str) -> datetime:
     return datetime.combine(date.fromisoformat(text) if text else date.today(), time())
 
 
-def _for_every_page() -> dict[str, Any]:
+def _build_template_context() -> dict[str, Any]:
     user = current_user()
     return {"navigation": NAVIGATION, "user": user, "hotel": HOTEL, "may_change": user is not None and user.administers}
 
 
-def _day(value: datetime) -> str:
+def _format_date(value: datetime) -> str:
     """Format a date according to this gateway's language settings."""
     if "date_format" not in g:
         row = db.session.get(Language, 1)
@@ -147,7 +147,7 @@ def _show_error(error: HTTPException) -> ResponseReturnValue:
     return render_template("firmware/error.html", error=error), error.code or 500
 
 
-def _protect(response: Any) -> Any:
+def _add_security_headers(response: Any) -> Any:
     headers = response.headers
     headers.setdefault(
         "Content-Security-Policy",

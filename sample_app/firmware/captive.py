@@ -14,7 +14,7 @@ from flask.typing import ResponseReturnValue
 from sqlalchemy import BigInteger, DateTime, String, select, update
 from sqlalchemy.orm import Mapped, mapped_column
 
-from ..portal.cluster import configuration
+from ..portal.cluster import build_cluster_config
 from ..portal.refresh import refresh
 from ..portal.site import Site
 from .models import SHARED, Base, Performance, PortalText, Voucher, db
@@ -45,16 +45,16 @@ class Login(Base):
 def init_app(app: Flask) -> None:
     """Give the firmware the portal; the cluster extension must come after it."""
     app.register_blueprint(blueprint)
-    app.config.update(configuration(Site.read(app.config["FIRMWARE_PORTAL"])))
+    app.config.update(build_cluster_config(Site.read(app.config["FIRMWARE_PORTAL"])))
 
 
 @blueprint.before_app_request
-def _capture() -> ResponseReturnValue | None:
+def _redirect_to_portal() -> ResponseReturnValue | None:
     """Redirect to the portal a request for another server that the kernel has diverted here."""
     with contextlib.suppress(KeyError, OSError):
         line = request.environ["gunicorn.socket"]
         if socket.inet_ntoa(line.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16)[4:8]) != line.getsockname()[0]:
-            return redirect(f"http://{_site().address}{url_for('captive.welcome')}")
+            return redirect(f"http://{_get_site().address}{url_for('captive.welcome')}")
     return None
 
 
@@ -63,12 +63,12 @@ def welcome() -> ResponseReturnValue:
     now = datetime.now(UTC)
     address = request.remote_addr or ""
     problem = ""
-    mac = _mac_of(address)
+    mac = _look_up_mac(address)
     login = db.session.scalar(select(Login).filter_by(mac=mac, address=address).where(Login.ends_at > now))
     if request.method == "POST":
         problem = "" if login else _log_in(request.form.get("code", ""), mac, address, now)
         if not problem:
-            refresh(_site().socket)
+            refresh(_get_site().socket)
             return redirect(url_for("captive.welcome"), 303)
     text = db.session.scalar(select(PortalText).order_by(PortalText.id))
     page = render_template("firmware/welcome.html", text=text, login=login, now=now, problem=problem)
@@ -98,11 +98,11 @@ def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
     return ""
 
 
-def _mac_of(address: str) -> str:
+def _look_up_mac(address: str) -> str:
     rows = (line.split() for line in Path("/proc/net/arp").read_text().splitlines())
-    port = _site().port
+    port = _get_site().port
     return next((row[3] for row in rows if row[0] == address and row[5].removeprefix("vm-") == port), "")
 
 
-def _site() -> Site:
+def _get_site() -> Site:
     return Site.read(current_app.config["FIRMWARE_PORTAL"])

@@ -23,7 +23,7 @@ class Curve:
     top: int
 
 
-def day_curve(most: int, width: int = 480, height: int = 120) -> Curve:
+def build_day_curve(most: int, width: int = 480, height: int = 120) -> Curve:
     """Return the curve of a day whose busiest hour has ``most`` guests."""
     step = width / (len(_HOURS) - 1)
     points = [(index * step, height - 8 - share / 100 * (height - 20)) for index, share in enumerate(_HOURS)]

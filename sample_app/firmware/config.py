@@ -68,7 +68,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
         "HSMX_CLUSTER_BASE_TEMPLATE": "firmware/base.html",
         "HSMX_CLUSTER_OWN_ADDRESSES": "host",  # the network daemon sets the own addresses
         "HSMX_CLUSTER_STATE_DIR": "/var/lib/hsmx-cluster",
-        "SESSION_COOKIE_NAME": _cookie_name(name, shared=bool(environ.get("FIRMWARE_SECRET_KEY"))),
+        "SESSION_COOKIE_NAME": _choose_cookie_name(name, shared=bool(environ.get("FIRMWARE_SECRET_KEY"))),
         "SESSION_COOKIE_SAMESITE": "Lax",
         "MAX_CONTENT_LENGTH": 1024 * 1024,
     }
@@ -80,7 +80,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
     return config
 
 
-def _cookie_name(gateway: str, shared: bool) -> str:
+def _choose_cookie_name(gateway: str, shared: bool) -> str:
     """Return the session cookie's name, which both gateways share only if both can read the cookie.
 
     A browser often reaches both gateways through ports of one host, and cookies do not distinguish ports.

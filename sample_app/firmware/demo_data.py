@@ -119,24 +119,24 @@ def demo_rows(gateway: str, day: datetime) -> Iterator[Base]:
     :param day: midnight at the start of the day on which the data ends.
     """
     dice = random.Random(2021)
-    points = list(_access_points(dice))
+    points = list(_make_access_points(dice))
     yield from points
-    yield from _guests(dice, points, day)
-    yield from _vouchers(dice, day)
-    yield from _portal()
+    yield from _make_guests(dice, points, day)
+    yield from _make_vouchers(dice, day)
+    yield from _make_portal_texts()
     dice = random.Random(2022)
-    yield from _rooms(dice, day)
-    yield from _accounts(dice, day)
-    yield from _accounting(dice, day)
-    yield from _network(gateway)
-    yield from _own(gateway, day)
+    yield from _make_rooms(dice, day)
+    yield from _make_accounts(dice, day)
+    yield from _make_accounting(dice, day)
+    yield from _make_network_rows(gateway)
+    yield from _make_local_rows(gateway, day)
 
 
-def _mac(dice: random.Random, prefix: str) -> str:
+def _make_mac(dice: random.Random, prefix: str) -> str:
     return prefix + "".join(f":{dice.randrange(256):02x}" for _ in range(3))
 
 
-def _access_points(dice: random.Random) -> Iterator[AccessPoint]:
+def _make_access_points(dice: random.Random) -> Iterator[AccessPoint]:
     public = ("Lobby", "Restaurant", "Bar", "Spa", "Conference Uri", "Conference Schwyz", "Terrace", "Car park")
     places = [*public, *(f"Floor {floor}, {wing} wing" for floor in range(1, 5) for wing in ("lake", "garden"))]
     for number, place in enumerate(places, 1):
@@ -145,13 +145,13 @@ def _access_points(dice: random.Random) -> Iterator[AccessPoint]:
             name=f"AP-{number:02d}",
             location=place,
             model="Outdoor 6" if place in ("Terrace", "Car park") else "Wall 6E" if "Floor" in place else "Ceiling 6E",
-            mac=_mac(dice, "02:5e:ab"),
+            mac=_make_mac(dice, "02:5e:ab"),
             channel=dice.choice((36, 44, 52, 60, 100, 108)),
             up=place != "Car park",
         )
 
 
-def _guests(dice: random.Random, points: list[AccessPoint], day: datetime) -> Iterator[Guest]:
+def _make_guests(dice: random.Random, points: list[AccessPoint], day: datetime) -> Iterator[Guest]:
     reachable = [point for point in points if point.up]
     for number in range(1, 65):
         online = dice.random() < 0.72
@@ -160,7 +160,7 @@ def _guests(dice: random.Random, points: list[AccessPoint], day: datetime) -> It
             room=f"{dice.randrange(1, 5)}{dice.randrange(1, 25):02d}",
             name=f"{dice.choice(_FIRST)} {dice.choice(_FAMILY)}",
             device=dice.choice(_DEVICES),
-            mac=_mac(dice, "de:ad:0c"),
+            mac=_make_mac(dice, "de:ad:0c"),
             plan=dice.choice(_PLANS),
             online=online,
             since=day + timedelta(minutes=dice.randrange(-2880, 0)),
@@ -170,7 +170,7 @@ def _guests(dice: random.Random, points: list[AccessPoint], day: datetime) -> It
         )
 
 
-def _vouchers(dice: random.Random, day: datetime) -> Iterator[Voucher]:
+def _make_vouchers(dice: random.Random, day: datetime) -> Iterator[Voucher]:
     for number in range(1, 25):
         code = "-".join("".join(dice.choice(CODE_LETTERS) for _ in range(4)) for _ in range(3))
         yield Voucher(
@@ -184,7 +184,7 @@ def _vouchers(dice: random.Random, day: datetime) -> Iterator[Voucher]:
         )
 
 
-def _portal() -> Iterator[PortalText]:
+def _make_portal_texts() -> Iterator[PortalText]:
     texts = {
         "en": (
             "Welcome to Hotel Seeblick",
@@ -207,7 +207,7 @@ def _portal() -> Iterator[PortalText]:
         yield PortalText(id=number, language=language, title=title, welcome=welcome, button=button)
 
 
-def _rooms(dice: random.Random, day: datetime) -> Iterator[Base]:
+def _make_rooms(dice: random.Random, day: datetime) -> Iterator[Base]:
     numbers = [f"{floor}{door:02d}" for floor in range(1, 5) for door in range(1, 25)]
     for number in numbers:
         yield Room(building="Main", number=number, extension=f"7{number}", occupied=dice.random() < 0.8)
@@ -222,7 +222,7 @@ def _rooms(dice: random.Random, day: datetime) -> Iterator[Base]:
         )
 
 
-def _accounts(dice: random.Random, day: datetime) -> Iterator[Base]:
+def _make_accounts(dice: random.Random, day: datetime) -> Iterator[Base]:
     for number, login in enumerate(("reception", "housekeeping", "conference", "spa", "long.stay.412"), 1):
         yield Account(
             id=number,
@@ -232,23 +232,23 @@ def _accounts(dice: random.Random, day: datetime) -> Iterator[Base]:
             valid_until=day + timedelta(days=30 * number),
         )
         for name in ("Tablet", "Telephone")[: 1 + number % 2]:
-            yield AccountDevice(account_id=number, mac=_mac(dice, "de:ad:0d"), name=name)
+            yield AccountDevice(account_id=number, mac=_make_mac(dice, "de:ad:0d"), name=name)
 
 
-def _accounting(dice: random.Random, day: datetime) -> Iterator[Accounting]:
+def _make_accounting(dice: random.Random, day: datetime) -> Iterator[Accounting]:
     for number in range(1, 41):
         yield Accounting(
             id=number,
             session=f"{dice.getrandbits(64):016x}",
             interim=0,
-            mac=_mac(dice, "de:ad:0c"),
+            mac=_make_mac(dice, "de:ad:0c"),
             received_bytes=int(dice.lognormvariate(19, 1.3)),
             sent_bytes=int(dice.lognormvariate(17, 1.1)),
             at=day + timedelta(minutes=15 * (number - 41)),
         )
 
 
-def _network(gateway: str) -> Iterator[Base]:
+def _make_network_rows(gateway: str) -> Iterator[Base]:
     host = 2 + int(hashlib.sha256(gateway.encode()).hexdigest()[:8], 16) % 100
     for kind, number, port, address, note in (
         ("lan", 1, "lan0", "10.0.0.1/24", "Guests"),
@@ -262,7 +262,7 @@ def _network(gateway: str) -> Iterator[Base]:
     yield PortAddress(port="wan0", own=f"198.51.100.{host}", note="Let in by the property management system")
 
 
-def _own(gateway: str, day: datetime) -> Iterator[Base]:
+def _make_local_rows(gateway: str, day: datetime) -> Iterator[Base]:
     digest = hashlib.sha256(gateway.encode()).hexdigest().upper()
     yield Language(id=1, interface="en", date_format="31.12.2026", time_zone="Europe/Zurich")
     yield Licence(

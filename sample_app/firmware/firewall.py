@@ -40,7 +40,7 @@ _NOTES = {"settings": "settings and pairing"}
 # Rules of the cluster
 
 
-def peers_from(text: str) -> list[Peer]:
+def parse_peers(text: str) -> list[Peer]:
     """Return addresses of the other gateway from ``sync=10.99.0.2,backup=10.98.0.2``, or addresses alone.
 
     :raises ValueError: one cannot be read.
@@ -54,12 +54,12 @@ def peers_from(text: str) -> list[Peer]:
     return peers
 
 
-def cluster_rows(firmwares: Iterable[str], peers: Iterable[Peer], connections: bool) -> list[FirewallRule]:
+def build_cluster_rows(firmwares: Iterable[str], peers: Iterable[Peer], connections: bool) -> list[FirewallRule]:
     """Return the rules for the other gateway as rows."""
-    return [_row(rule) for rule in rules(services(firmwares, connections=connections), peers)]
+    return [_build_row(rule) for rule in rules(services(firmwares, connections=connections), peers)]
 
 
-def _row(rule: Rule) -> FirewallRule:
+def _build_row(rule: Rule) -> FirewallRule:
     service = rule.service
     return FirewallRule(
         action="allow",
@@ -70,13 +70,13 @@ def _row(rule: Rule) -> FirewallRule:
     )
 
 
-def missing(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> list[FirewallRule]:
+def find_missing_rules(wanted: Iterable[FirewallRule], present: Iterable[FirewallRule]) -> list[FirewallRule]:
     """Return the wanted rules that are not among the present rules."""
     existing = {(rule.action, rule.protocol, rule.port, rule.source) for rule in present}
     return [rule for rule in wanted if (rule.action, rule.protocol, rule.port, rule.source) not in existing]
 
 
-def as_stated(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
+def export_allow_rules(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
     """Return the allow rules in the format that the cluster extension expects."""
     return [
         {
@@ -91,9 +91,9 @@ def as_stated(rows: Iterable[FirewallRule]) -> list[dict[str, Any]]:
     ]
 
 
-def too_open(row: FirewallRule) -> bool:
+def is_too_open(row: FirewallRule) -> bool:
     """Tell whether a rule lets more than one machine use a port of the cluster."""
-    allowed: list[Allowed] = stated(as_stated([row]))
+    allowed: list[Allowed] = stated(export_allow_rules([row]))
     known: tuple[Service, ...] = services(VERSIONS.values(), connections=True)
     return any(check(allowed, known, []))
 
@@ -107,7 +107,7 @@ def save(state: Path, rows: Iterable[FirewallRule]) -> None:
     write_whole(state / FILE, {"rules": saved})
 
 
-def packet_rules(data: Any) -> str:
+def render_nft_rules(data: Any) -> str:
     """Return the file's rules for ``nft -f``; the daemon has more rights than whoever writes the file.
 
     :raises ValueError: it is not what :func:`save` writes.
@@ -116,7 +116,7 @@ def packet_rules(data: Any) -> str:
         rules = list(data["rules"])
         if len(rules) > MAX_RULES:
             raise ValueError("too many rules")
-        lines = [_line(rule) for rule in rules]
+        lines = [_render_rule(rule) for rule in rules]
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"{FILE} is damaged: {error!r:.80}") from None
     body = "\n".join(lines)
@@ -134,7 +134,7 @@ icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert, nd-router-advert }} acce
 """
 
 
-def _line(rule: Mapping[str, Any]) -> str:
+def _render_rule(rule: Mapping[str, Any]) -> str:
     parts = []
     if rule["source"]:
         source = ip_network(str(rule["source"]))
@@ -156,7 +156,7 @@ def load_problem(result: Path) -> str | None:
         return None
 
 
-class Enforcer:
+class RuleLoader:
     """The daemon's part: loads each new version of the file into the kernel.
 
     :param state: the directory with the file.
@@ -168,8 +168,8 @@ class Enforcer:
         self._result = result
         self._seen: tuple[int, int] | None = None
 
-    def turn(self) -> bool:
-        """Load the rules if the file has changed since the last turn; tell whether it had."""
+    def load_if_changed(self) -> bool:
+        """Load the rules if the file has changed since the last call; return whether it has."""
         try:
             handle = os.open(self._file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError:
@@ -187,7 +187,7 @@ class Enforcer:
     @staticmethod
     def _load(text: bytes) -> str:
         try:
-            commands = packet_rules(json.loads(text[:MAX_FILE]))
+            commands = render_nft_rules(json.loads(text[:MAX_FILE]))
             done = subprocess.run(["nft", "-f", "-"], input=commands, capture_output=True, text=True, timeout=5)
         except (OSError, ValueError, RecursionError, subprocess.SubprocessError) as error:
             return f"The rules could not be loaded: {error!s:.200}"
@@ -200,10 +200,10 @@ def result_file(config: Mapping[str, Any]) -> Path:
     return (Path(other).parent if other else Path(config["FIRMWARE_STATE_DIR"])) / RESULT_FILE
 
 
-def seeds(config: Mapping[str, Any]) -> Iterator[FirewallRule]:
+def make_default_rules(config: Mapping[str, Any]) -> Iterator[FirewallRule]:
     """Yield the rules that a new gateway begins with for the portal and the other gateway, if it has them."""
     if config.get("FIRMWARE_PORTAL"):
         yield FirewallRule(action="allow", protocol="udp", port=67, source="", note="DHCP for guests")
-    peers = peers_from(str(config["FIRMWARE_OTHER_GATEWAY"]))
+    peers = parse_peers(str(config["FIRMWARE_OTHER_GATEWAY"]))
     connections = str(config.get("HSMX_CLUSTER_CONNTRACK", "on")) != "off"
-    yield from cluster_rows([str(config["FIRMWARE_VERSION"])], peers, connections)
+    yield from build_cluster_rows([str(config["FIRMWARE_VERSION"])], peers, connections)

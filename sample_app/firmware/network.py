@@ -75,7 +75,7 @@ class Settings:
 
 
 @dataclass(frozen=True)
-class Stated:
+class RequestedAddresses:
     """This gateway's own addresses as the cluster settings request them.
 
     :param in_cluster: False once this gateway has left.
@@ -162,7 +162,7 @@ def parse_address(text: str) -> Interface:
     return address
 
 
-def check(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+def validate_addresses(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
     """Return the addresses of all ports in canonical form.
 
     :raises NetworkSettingsError: the first thing that is wrong.
@@ -213,19 +213,19 @@ def load_settings(state: Path) -> Settings | None:
         ports = {str(name): tuple(str(item) for item in items) for name, items in data["ports"].items()}
     except (KeyError, TypeError, ValueError, AttributeError):
         raise NetworkSettingsError("", f"{SETTINGS_FILE} is damaged; save the network settings again.") from None
-    return Settings(revision, check(ports))
+    return Settings(revision, validate_addresses(ports))
 
 
-def load_requested(path: Path) -> Stated:
+def load_requested(path: Path) -> RequestedAddresses:
     """Return the addresses that the cluster settings request; empty if the agent's file is missing or unreadable."""
     try:
         data = _load(path)
         if data is None:
-            return Stated()
+            return RequestedAddresses()
         ports = {str(name): tuple(each) for name, each in data["ports"].items()}
-        return Stated(data["in_cluster"] is True, check(ports))
+        return RequestedAddresses(data["in_cluster"] is True, validate_addresses(ports))
     except (NetworkSettingsError, KeyError, TypeError, ValueError, AttributeError):
-        return Stated()
+        return RequestedAddresses()
 
 
 def save_settings(state: Path, ports: Mapping[str, tuple[str, ...]], result: Result | None = None) -> Settings:
@@ -238,7 +238,7 @@ def save_settings(state: Path, ports: Mapping[str, tuple[str, ...]], result: Res
     except NetworkSettingsError:
         before = None
     revision = 1 + max(before.revision if before else 0, result.revision if result else 0)
-    settings = Settings(revision, check(ports))
+    settings = Settings(revision, validate_addresses(ports))
     write_whole(state / SETTINGS_FILE, {"revision": revision, "ports": {k: list(v) for k, v in settings.ports.items()}})
     return settings
 

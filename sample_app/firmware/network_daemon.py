@@ -22,10 +22,10 @@ from pyroute2.netlink.exceptions import NetlinkError
 
 from . import network
 from .config import from_environment
-from .firewall import Enforcer, result_file
+from .firewall import RuleLoader, result_file
 
 #: Polling interval of the settings file, s.
-PERIOD_S = 0.2
+POLL_INTERVAL_S = 0.2
 #: How many (port, address) pairs are remembered as ours.
 MAX_MANAGED = 256
 
@@ -34,7 +34,7 @@ log = logging.getLogger("firmware.network")
 Address = tuple[str, str]
 
 
-def plan(
+def plan_address_changes(
     wanted: list[Address], present: list[network.Port], managed: list[Address]
 ) -> tuple[list[Address], list[Address]]:
     """Return which addresses to add and which to remove.
@@ -47,7 +47,7 @@ def plan(
     ]
 
 
-def _stamp(path: Path) -> tuple[int, int, int] | None:
+def _get_file_version(path: Path) -> tuple[int, int, int] | None:
     """Return a value that identifies the version of a file, with the modification time first."""
     try:
         stat = os.stat(path, follow_symlinks=False)
@@ -56,7 +56,7 @@ def _stamp(path: Path) -> tuple[int, int, int] | None:
     return stat.st_mtime_ns, stat.st_ino, stat.st_size
 
 
-def _keep_secondaries(port: str) -> None:
+def _enable_promote_secondaries(port: str) -> None:
     """Let a new address outlive the removal of an older one of its subnet: by default the kernel removes both."""
     with contextlib.suppress(OSError):
         Path("/proc/sys/net/ipv4/conf", port, "promote_secondaries").write_text("1")
@@ -81,9 +81,9 @@ class Daemon:
         factory = [] if known else [(port.name, item) for port in network.read_ports() for item in port.own]
         self.managed: list[Address] = list(known.managed) if known else factory
 
-    def turn(self) -> bool:
-        """Apply the settings if one of the two files has changed since the last turn; tell whether it had."""
-        stamps = [_stamp(path) for path in (self.state / network.SETTINGS_FILE, self.stated)]
+    def apply_if_changed(self) -> bool:
+        """Apply the settings if one of the two files has changed since the last call; return whether it has."""
+        stamps = [_get_file_version(path) for path in (self.state / network.SETTINGS_FILE, self.stated)]
         if stamps == self._seen:
             return False
         self._seen = stamps
@@ -94,13 +94,13 @@ class Daemon:
             return True
         if settings is not None:
             self.revision = settings.revision
-        ports = self._ports(settings)
+        ports = self._merge_port_addresses(settings)
         if ports is not None:
             self._report(self.apply(network.Settings(self.revision, ports)))
         return True
 
-    def _ports(self, settings: network.Settings | None) -> dict[str, tuple[str, ...]] | None:
-        """Return the addresses of all ports, merged from the firmware's and the cluster's settings; None without either."""
+    def _merge_port_addresses(self, settings: network.Settings | None) -> dict[str, tuple[str, ...]] | None:
+        """Merge the port addresses of the firmware's and the cluster's settings; None without either."""
         saved, written = self._seen
         requested = network.load_requested(self.stated)
         counts = written is not None and (requested.in_cluster or saved is None or written[0] > saved[0])
@@ -118,16 +118,16 @@ class Daemon:
         known = {port.name for port in present}
         errors = [f"{port}: there is no such port." for port in settings.ports if port not in known]
         wanted = [item for item in wanted if item[0] in known]
-        add, remove = plan(wanted, present, self.managed)
+        add, remove = plan_address_changes(wanted, present, self.managed)
         self.managed = [*dict.fromkeys([*self.managed, *wanted])][-MAX_MANAGED:]
         with IPRoute() as kernel:
             # Add before removing, so that a port always has an address and keeps its routes.
             for port, address in add:
                 errors += self._change(kernel, "add", port, address)
             for port, address in remove:
-                _keep_secondaries(port)
+                _enable_promote_secondaries(port)
                 errors += self._change(kernel, "del", port, address)
-            lost, _ = plan(add, network.read_ports(), [])
+            lost, _ = plan_address_changes(add, network.read_ports(), [])
             if not errors:
                 for port, address in lost:
                     errors += self._change(kernel, "add", port, address)
@@ -171,7 +171,7 @@ def main() -> None:
         Path(config["FIRMWARE_NETWORK_RESULT"] or state / network.RESULT_FILE),
         Path(config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE,
     )
-    firewall = Enforcer(state, result_file(config))
+    firewall = RuleLoader(state, result_file(config))
     stopping: list[int] = []
 
     def stop(number: int, _frame: FrameType | None) -> None:
@@ -181,13 +181,13 @@ def main() -> None:
     signal.signal(signal.SIGINT, stop)
     while not stopping:
         try:
-            daemon.turn()
-            firewall.turn()
+            daemon.apply_if_changed()
+            firewall.load_if_changed()
         except OSError as error:
             log.error("%s", error)
         if once:
             break
-        time.sleep(PERIOD_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 if __name__ == "__main__":

@@ -94,7 +94,7 @@ class Internet:
     def _account(self, request: bytes, sender: str) -> bytes:
         body = request[20:]
         attributes = {}
-        if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
+        if request != radius.build_packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
             return b""
         while body:
             attributes[body[0]] = body[2 : body[1]]
@@ -113,4 +113,4 @@ class Internet:
                 ),
             )
         )
-        return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)
+        return radius.build_packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

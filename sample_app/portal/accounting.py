@@ -16,7 +16,7 @@ import psycopg
 from psycopg.rows import namedtuple_row
 
 from . import kernel, radius
-from .site import Site, database
+from .site import Site, connect_database
 
 _BOOK = """
 UPDATE guest_login SET sent_bytes = sent_bytes + %s, received_bytes = received_bytes + %s,
@@ -25,7 +25,7 @@ WHERE session = %s RETURNING *, ends_at <= now() AS over
 """
 
 
-def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
+def report_usage(site: Site, connection: psycopg.Connection[Any]) -> None:
     """Store the kernel's traffic counters in the database, then report them to the RADIUS server."""
     rows = connection.cursor(row_factory=namedtuple_row)
     with connection.transaction():
@@ -38,12 +38,12 @@ def turn(site: Site, connection: psycopg.Connection[Any]) -> None:
             logins += rows.execute(_BOOK, (sent, received, session))
     for login in logins:
         status = "start" if not login.reported else "stop" if login.over else "interim"
-        radius.report(site.radius, site.secret, _attributes(site, login, status))
+        radius.send_request(site.radius, site.secret, _build_attributes(site, login, status))
         if status != "interim":
             connection.execute("UPDATE guest_login SET reported = %s WHERE session = %s", (status, login.session))
 
 
-def _attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
+def _build_attributes(site: Site, login: Any, status: str) -> dict[int, int | str]:
     attributes = {
         radius.STATUS_TYPE: radius.STATUS[status],
         radius.SESSION_ID: login.session,
@@ -63,9 +63,9 @@ def main() -> None:
     site = Site.read()
     while True:
         try:
-            with database() as connection:
+            with connect_database() as connection:
                 while True:
-                    turn(site, connection)
+                    report_usage(site, connection)
                     time.sleep(site.interim_s)
         except (OSError, psycopg.Error, subprocess.SubprocessError) as error:
             logging.warning("Accounting is tried again: %s", error)

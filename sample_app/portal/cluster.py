@@ -13,7 +13,7 @@ _DNSMASQ = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null"
 _FORWARDS = ["/bin/grep", "-qx", "1", "/proc/sys/net/ipv4/ip_forward"]
 
 
-def configuration(site: Site) -> dict[str, Any]:
+def build_cluster_config(site: Site) -> dict[str, Any]:
     """Return keys of the app's configuration."""
     dns = [*_DNSMASQ, "--no-resolv", "--no-hosts", "--local-service", f"--server={site.resolver}"]
     dhcp = [

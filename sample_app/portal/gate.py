@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 
 from . import kernel
-from .site import Site, database
+from .site import Site, connect_database
 
 #: Intervals for rereading the logins, and for comparing the kernel's rules with the loaded ones, s.
 READ_INTERVAL_S = 1.0
@@ -33,7 +33,7 @@ class Gate:
         self._rows: set[tuple[Any, ...]] | None = None
         self._listing = ""
         self._compare_at = 0.0
-        if not kernel.listing(port):
+        if not kernel.list_rules(port):
             self._load(set())  # block all guests until the logins are known
 
     def refresh(self) -> bool:
@@ -49,15 +49,15 @@ class Gate:
             return
         if self._listing and time.monotonic() >= self._compare_at:
             self._compare_at = time.monotonic() + COMPARE_INTERVAL_S
-            if kernel.listing(self._port) != self._listing:
+            if kernel.list_rules(self._port) != self._listing:
                 self._load(self._rows)
         if not self._listing:
             kernel.drop_counters(but_of={row[0] for row in self._rows})
-            self._listing = kernel.listing(self._port)
+            self._listing = kernel.list_rules(self._port)
 
     def _load(self, rows: set[tuple[Any, ...]]) -> None:
         permits = [kernel.Permit(*row) for *row, valid in rows if valid]
-        kernel.load(self._port, [permit for permit in permits if permit.is_plain()])
+        kernel.load(self._port, [permit for permit in permits if permit.is_safe()])
         self._rows = rows
         self._listing = ""
 
@@ -65,7 +65,7 @@ class Gate:
         for last in (False, True):  # a change of role may have ended the connection
             try:
                 if self._connection is None or self._connection.closed:
-                    self._connection = database()
+                    self._connection = connect_database()
                 return set(self._connection.execute(_OPEN))
             except psycopg.Error as error:
                 if last:

@@ -21,7 +21,7 @@ class Permit:
     address: str
     kbit: int
 
-    def is_plain(self) -> bool:
+    def is_safe(self) -> bool:
         """Return whether the values are safe in an nft rule.
 
         The gate has more privileges than the writer of the rows.
@@ -44,10 +44,10 @@ def load(port: str, permits: Collection[Permit]) -> None:
         for permit in permits
     ]
     _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
-    _run("nft", "-f", "-", stdin=_rules(port, permits))
+    _run("nft", "-f", "-", stdin=_render_rules(port, permits))
 
 
-def _rules(port: str, permits: Collection[Permit]) -> str:
+def _render_rules(port: str, permits: Collection[Permit]) -> str:
     guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the vm- device exists with a virtual MAC
     # Flushing a table leaves its counters alone.
     return (
@@ -63,7 +63,7 @@ table {TABLE} {{
         {guests} meta nfproto ipv4 tcp dport 80 fib daddr type != local redirect
     }}
     chain patience {{
-        # A gateway that has just handed over has no way out. A guest that is told so gives up; else it tries again.
+        # After a handover this gateway has no uplink. A guest that got an ICMP error would give up instead of retrying.
         type filter hook output priority filter;
         icmp type destination-unreachable icmp code net-unreachable drop
     }}
@@ -89,7 +89,7 @@ add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.
     )
 
 
-def listing(port: str) -> str:
+def list_rules(port: str) -> str:
     """Return the kernel's current rules, for comparison with an earlier listing."""
     try:
         return _run("nft", "--stateless", f"list table {TABLE}") + _run("tc", "class", "show", "dev", port)
@@ -99,16 +99,16 @@ def listing(port: str) -> str:
 
 def take_counters() -> dict[str, int]:
     """Return the bytes by counter and set them to 0 in the same step, so that none is counted twice."""
-    return _counters("reset")
+    return _parse_counters("reset")
 
 
 def drop_counters(but_of: Collection[str]) -> None:
     """Remove the counters of all sessions but these."""
-    if over := [name for name in _counters("list") if name.partition("_")[2] not in but_of]:
+    if over := [name for name in _parse_counters("list") if name.partition("_")[2] not in but_of]:
         _run("nft", "-f", "-", stdin="".join(f"delete counter {TABLE} {name}\n" for name in over))
 
 
-def _counters(verb: str) -> dict[str, int]:
+def _parse_counters(verb: str) -> dict[str, int]:
     listing = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
     return {item["counter"]["name"]: item["counter"]["bytes"] for item in listing if "counter" in item}
 

@@ -25,13 +25,13 @@ REQUEST = 4
 RESPONSE = 5
 
 
-def packet(code: int, number: int, seed: bytes, body: bytes, secret: str) -> bytes:
+def build_packet(code: int, number: int, seed: bytes, body: bytes, secret: str) -> bytes:
     """Return a packet with its authenticator. The seed is zeros in a request, and the request's in a response."""
     head = struct.pack("!BBH", code, number, 20 + len(body))
     return head + hashlib.md5(head + seed + body + secret.encode()).digest() + body
 
 
-def report(server: str, secret: str, attributes: Mapping[int, int | str]) -> None:
+def send_request(server: str, secret: str, attributes: Mapping[int, int | str]) -> None:
     """Send a request and wait for its response.
 
     :raises OSError: the server has not confirmed it.
@@ -40,11 +40,11 @@ def report(server: str, secret: str, attributes: Mapping[int, int | str]) -> Non
         kind: value.to_bytes(4) if isinstance(value, int) else value.encode() for kind, value in attributes.items()
     }
     body = b"".join(bytes((kind, 2 + len(value))) + value for kind, value in values.items())
-    request = packet(REQUEST, secrets.randbelow(256), bytes(16), body, secret)
+    request = build_packet(REQUEST, secrets.randbelow(256), bytes(16), body, secret)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as line:
         line.settimeout(3)
         line.connect((server, PORT))
         line.send(request)
         response = line.recv(4096)
-    if response != packet(RESPONSE, request[1], request[4:20], response[20:], secret):
+    if response != build_packet(RESPONSE, request[1], request[4:20], response[20:], secret):
         raise OSError("the RADIUS server has another secret")

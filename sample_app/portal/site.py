@@ -40,6 +40,6 @@ class Site:
         return cls(**json.loads(text or os.environ["FIRMWARE_PORTAL"]))
 
 
-def database() -> psycopg.Connection[Any]:
+def connect_database() -> psycopg.Connection[Any]:
     """Connect to the firmware's database."""
     return psycopg.connect(os.environ["SQLALCHEMY_DATABASE_URI"].replace("+psycopg", "", 1), autocommit=True)

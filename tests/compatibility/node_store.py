@@ -33,7 +33,7 @@ MACHINE = "d" * 32
 MACS = {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
 
 
-def fill(store: NodeStore) -> None:
+def fill_store(store: NodeStore) -> None:
     with mock.patch.object(store_store, "uuid4", lambda: mock.Mock(hex=OWN)):
         store.identify(MACHINE, MACS)
     authors = (OWN, PEER, OWN)
@@ -57,7 +57,7 @@ def fill(store: NodeStore) -> None:
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
 
 
-def contents(store: NodeStore) -> dict[str, Any]:
+def read_contents(store: NodeStore) -> dict[str, Any]:
     """Return everything that a gateway reads from its node store."""
     return {
         "node id": store.node_id,
@@ -80,7 +80,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, BOOT:
         path = Path(directory, "node.sqlite")
         store = NodeStore(path, "gateway-a")
-        fill(store)
+        fill_store(store)
         store.close()
         print(f"PRAGMA user_version = {models.SCHEMA_VERSION};")
         with closing(sqlite3.connect(path)) as connection:

@@ -64,15 +64,16 @@ _tap("send", lambda worker, reply, verb, at=0, **named: (worker.MODULE.split("."
 }
 
 
-def shape_of(value: object, path: str = "") -> set[str]:
+def describe_shape(value: object, path: str = "") -> set[str]:
     """Return the path and type of each value in JSON data. Keys that are ids or addresses count as one."""
     if isinstance(value, dict):
         parts = (
-            shape_of(item, f"{path}.{key if key.replace('_', '').isalpha() else '*'}") for key, item in value.items()
+            describe_shape(item, f"{path}.{key if key.replace('_', '').isalpha() else '*'}")
+            for key, item in value.items()
         )
         return {f"{path} object"}.union(*parts)
     if isinstance(value, list):
-        return {f"{path} list"}.union(*(shape_of(item, f"{path}[]") for item in value))
+        return {f"{path} list"}.union(*(describe_shape(item, f"{path}[]") for item in value))
     return {f"{path} {type(value).__name__}"}
 
 
@@ -83,7 +84,7 @@ def select_new_shapes(lines: list[str]) -> list[str]:
     for line in sorted(set(lines), key=lambda line: (len(line), line)):
         message = json.loads(line)
         name = f"{message['channel']} {message['verb']}"
-        shape = shape_of(message, name) | {f"{name} {sorted(message['arguments'])}"}
+        shape = describe_shape(message, name) | {f"{name} {sorted(message['arguments'])}"}
         if len(line) <= MAX_MESSAGE_SIZE and not shape <= known:
             known |= shape
             selected.append(line)

@@ -52,7 +52,7 @@ def read_history(archive: Archive) -> dict[str, Any]:
     }
 
 
-def example_book() -> Book:
+def make_example_rehearsals() -> Book:
     outages = (Outage("10.0.0.5", "lan0", "ping", 18.4, 4.2), Outage("2001:db8::5", "lan0", ended=False))
     sheet = Sheet(
         id="0000beef",
@@ -88,7 +88,7 @@ def print_history(path: Path) -> None:
 
 
 def print_rehearsals(path: Path) -> None:
-    Logbook(path, lambda: CLUSTER).add(example_book(), durable=True)
+    Logbook(path, lambda: CLUSTER).add(make_example_rehearsals(), durable=True)
     print(json.dumps(json.loads(path.read_text()), indent=1))
 
 

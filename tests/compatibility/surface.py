@@ -1,7 +1,7 @@
 """A release's compatibility surface, one fact a line: public names, and bytes that all versions must compute alike.
 
-``python -m tests.compatibility.surface`` prints it for the source tree in which it runs. A release is recorded once, from its
-own tree: see :mod:`.test_surface`.
+``python -m tests.compatibility.surface`` prints it for the source tree in which it runs. A release is recorded once,
+from its own tree: see :mod:`.test_surface`.
 """
 
 from __future__ import annotations
@@ -80,23 +80,23 @@ WHEN = "2030-05-06T07:08:09+00:00"
 Lines = Iterator[tuple[str, object]]
 
 
-def surface() -> dict[str, str]:
+def describe_public_interface() -> dict[str, str]:
     """Return every entry of the public interface by its name, such as ``option failover --json``."""
     entries: dict[str, str] = {}
     for part in (
-        _names,
-        _programs,
-        _commands,
-        _configuration,
-        _web,
-        _rest,
-        _templates,
-        _metrics,
-        _webhook,
-        _control,
-        _stored,
-        _settings,
-        _messages,
+        _describe_names,
+        _describe_programs,
+        _describe_commands,
+        _describe_configuration,
+        _describe_web,
+        _describe_rest,
+        _describe_templates,
+        _describe_metrics,
+        _describe_webhook,
+        _describe_control,
+        _describe_stored_data,
+        _describe_settings,
+        _describe_messages,
     ):
         for name, value in part():
             assert name not in entries, name
@@ -108,14 +108,14 @@ def surface() -> dict[str, str]:
 # -- Python ---------------------------------------------------------------------------------------------------
 
 
-def _names() -> Lines:
+def _describe_names() -> Lines:
     for name in flask_hsmx_cluster.__all__:
         yield f"flask_hsmx_cluster.{name}", type(getattr(flask_hsmx_cluster, name)).__name__
     for module in MODULES:
-        yield from _module(importlib.import_module(f"flask_hsmx_cluster.{module}"))
+        yield from _describe_module(importlib.import_module(f"flask_hsmx_cluster.{module}"))
 
 
-def _module(module: ModuleType) -> Lines:
+def _describe_module(module: ModuleType) -> Lines:
     for name, value in vars(module).items():
         own = getattr(value, "__module__", module.__name__) == module.__name__ or name in getattr(module, "__all__", ())
         own = own or isinstance(value, str)  # a Sentence names the module of its class
@@ -124,30 +124,30 @@ def _module(module: ModuleType) -> Lines:
         where = f"{module.__name__}.{name}"
         if inspect.isclass(value):
             yield where, "class"
-            yield from _class(where, value)
+            yield from _describe_class(where, value)
         elif inspect.isfunction(value):
-            yield from _function(where, value)
+            yield from _describe_function(where, value)
         else:
             yield where, "value"
 
 
-def _class(where: str, kind: type) -> Lines:
+def _describe_class(where: str, kind: type) -> Lines:
     if is_typeddict(kind):
         return  # a TypedDict is a plain dictionary at run time
     if issubclass(kind, models.Base):
         return  # a model's columns are listed with the stored data
     if not issubclass(kind, enum.Enum):
-        yield from _function(where, kind)
+        yield from _describe_function(where, kind)
     for name, value in vars(kind).items():
         if name.startswith("_"):
             continue
         if callable(getattr(kind, name, None)) and not inspect.isclass(value):
-            yield from _function(f"{where}.{name}", getattr(kind, name))
+            yield from _describe_function(f"{where}.{name}", getattr(kind, name))
         else:
             yield f"{where}.{name}", value if isinstance(value, str) else "attribute"
 
 
-def _function(where: str, function: Any) -> Lines:
+def _describe_function(where: str, function: Any) -> Lines:
     """Describe a function's parameters. A new parameter is compatible unless it is required."""
     parameters = inspect.signature(function).parameters.values()
     needed = [param for param in parameters if param.default is param.empty and not str(param).startswith("*")]
@@ -158,7 +158,7 @@ def _function(where: str, function: Any) -> Lines:
         yield f"{where}({param.name})", f"{'by name' if by_name else place}{default}"
 
 
-def _programs() -> Lines:
+def _describe_programs() -> Lines:
     """Describe the programs that an agent of the former version starts from disk after an upgrade."""
     for module in pkgutil.walk_packages([str(PACKAGE)], "flask_hsmx_cluster."):
         source = PACKAGE.parent / (module.name.replace(".", "/") + ".py")
@@ -173,7 +173,7 @@ def _programs() -> Lines:
 # -- the command line, and the configuration ------------------------------------------------------------------
 
 
-def _commands(group: click.Group = cluster, before: str = "flask cluster") -> Lines:
+def _describe_commands(group: click.Group = cluster, before: str = "flask cluster") -> Lines:
     for name, command in group.commands.items():
         label = f"{before} {name}"
         yield label, "command"
@@ -185,18 +185,18 @@ def _commands(group: click.Group = cluster, before: str = "flask cluster") -> Li
             for choice in getattr(parameter.type, "choices", ()):
                 yield f"{label} {parameter.opts[0]}={choice}", "choice"
         if isinstance(command, click.Group):
-            yield from _commands(command, label)
+            yield from _describe_commands(command, label)
 
 
-def _configuration() -> Lines:
+def _describe_configuration() -> Lines:
     given = {ConfigVars.FIRMWARE_VERSION: "5.2.03", ConfigVars.NODE_NAME: "gateway-a"}
-    yield from _flat("configuration", dataclasses.asdict(Config.load(given)))
+    yield from _flatten("configuration", dataclasses.asdict(Config.load(given)))
 
 
-def _flat(name: str, value: Any) -> Lines:
+def _flatten(name: str, value: Any) -> Lines:
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from _flat(f"{name}.{key}", item)
+            yield from _flatten(f"{name}.{key}", item)
     else:
         yield name, value
 
@@ -204,7 +204,7 @@ def _flat(name: str, value: Any) -> Lines:
 # -- the web --------------------------------------------------------------------------------------------------
 
 
-def _app() -> Flask:
+def _make_app() -> Flask:
     app = Flask("firmware")
     app.config.update(
         SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03", HSMX_CLUSTER_STATE_DIR=tempfile.gettempdir()
@@ -213,50 +213,55 @@ def _app() -> Flask:
     return app
 
 
-def _web() -> Lines:
-    for rule in _app().url_map.iter_rules():
+def _describe_web() -> Lines:
+    for rule in _make_app().url_map.iter_rules():
         if rule.endpoint != "static":
             yield f"route {rule.rule} {'/'.join(sorted((rule.methods or set()) - {'HEAD', 'OPTIONS'}))}", rule.endpoint
     yield "SQLSTATE of a refused write", read_only.SQLSTATE
 
 
-def _rest() -> Lines:
-    document = _app().test_client().get("/network/cluster/api/openapi.json").json
+def _describe_rest() -> Lines:
+    document = _make_app().test_client().get("/network/cluster/api/openapi.json").json
     assert document is not None
     for name, spec in document["components"]["schemas"].items():
-        yield from _schema(f"REST {name}", spec)
+        yield from _describe_schema(f"REST {name}", spec)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             label = f"REST {method.upper()} {path}"
             yield label, operation["x-permission"]
             for spec in operation["parameters"]:
                 needed = " required" * spec.get("required", False)
-                yield f"{label} {spec['in']} {spec['name']}", f"{_type(spec['schema'])}{needed}"
+                yield f"{label} {spec['in']} {spec['name']}", f"{_describe_type(spec['schema'])}{needed}"
             if "requestBody" in operation:
                 body = operation["requestBody"]["content"]["application/json"]["schema"]
                 yield f"{label} needs", ", ".join(body["required"])
-                yield from _schema(f"{label} takes", body)
+                yield from _describe_schema(f"{label} takes", body)
             for kind, spec in operation["responses"]["200"]["content"].items():
-                yield from _schema(f"{label} answers {kind}", spec["schema"])
+                yield from _describe_schema(f"{label} answers {kind}", spec["schema"])
 
 
-def _schema(where: str, spec: dict[str, Any]) -> Lines:
-    yield where, _type(spec)
+def _describe_schema(where: str, spec: dict[str, Any]) -> Lines:
+    yield where, _describe_type(spec)
     for form in (spec, *spec.get("anyOf", ())):
         for name, inner in form.get("properties", {}).items():
-            yield from _schema(f"{where}.{name}", inner)
+            yield from _describe_schema(f"{where}.{name}", inner)
         if "items" in form:
-            yield from _schema(f"{where}[]", form["items"])
+            yield from _describe_schema(f"{where}[]", form["items"])
         for word in form.get("enum", ()):
             yield f"{where}={word}", "word"
 
 
-def _type(spec: dict[str, Any]) -> str:
-    return spec.get("type") or spec.get("$ref") or " or ".join(_type(form) for form in spec.get("anyOf", ())) or "any"
+def _describe_type(spec: dict[str, Any]) -> str:
+    return (
+        spec.get("type")
+        or spec.get("$ref")
+        or " or ".join(_describe_type(form) for form in spec.get("anyOf", ()))
+        or "any"
+    )
 
 
-def _templates() -> Lines:
-    app = _app()
+def _describe_templates() -> Lines:
+    app = _make_app()
     loader = app.blueprints["hsmx_cluster"].jinja_loader
     assert loader is not None
     for name in loader.list_templates():
@@ -270,7 +275,7 @@ def _templates() -> Lines:
         yield f"CSS {name}", "variable"
 
 
-def _metrics() -> Lines:
+def _describe_metrics() -> Lines:
     agent = FakeAgent()
     agent.form()
     agent.data = data_status()
@@ -280,7 +285,7 @@ def _metrics() -> Lines:
     ]
     agent.arbiter = {"answers": True, "word": "granted", "required": False}
     with mock.patch("flask_hsmx_cluster.control.ControlClient.call", lambda _self, _verb: agent.verb_status()):
-        answer = _app().test_client().get("/network/cluster/metrics")
+        answer = _make_app().test_client().get("/network/cluster/metrics")
     assert answer.status_code == 200, answer.text
     for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", answer.text, re.MULTILINE):
         labels = sorted(set(re.findall(rf"^{name}\{{(.+)\}}", answer.text, re.MULTILINE)))
@@ -289,19 +294,19 @@ def _metrics() -> Lines:
             yield f"metric {name} {label}", "label"
 
 
-def _webhook() -> Lines:
+def _describe_webhook() -> Lines:
     news = Notice("raised", "odd:1", "odd", "gateway-a", "warning", "It is odd.", "Look.", WHEN, 2, "1f")
     message = Message("gateway-a", "hotel", WHEN, (news,), 1)
     target = Target("noc", "webhook", "https://noc.example/", password="secret")
     content = webhook.content(message)
-    yield from _flat("webhook", {**content, "news": content["news"][0]})
-    yield from _flat("webhook header", webhook.build_headers(target, b"{}", 1900000000))
+    yield from _flatten("webhook", {**content, "news": content["news"][0]})
+    yield from _flatten("webhook header", webhook.build_headers(target, b"{}", 1900000000))
 
 
 # -- what two versions tell each other ------------------------------------------------------------------------
 
 
-def _control() -> Lines:
+def _describe_control() -> Lines:
     """Describe the control requests. A web app may have another version than its agent until it is restarted."""
     for name, verb in VERBS.items():
         yield f"verb {name}", "changes" if verb.changes else "shows"
@@ -309,7 +314,7 @@ def _control() -> Lines:
             yield f"verb {name} {argument}", "required" if spec.required else "optional"
 
 
-def _stored() -> Lines:
+def _describe_stored_data() -> Lines:
     """Describe the stored data. An older version must read it as long as the schema versions are the same."""
     yield "stored node store", models.SCHEMA_VERSION
     for table in models.Base.metadata.tables.values():
@@ -320,7 +325,7 @@ def _stored() -> Lines:
         yield f"stored database schema step {number}", hashlib.sha256(str(step).encode()).hexdigest()
 
 
-def _settings() -> Lines:
+def _describe_settings() -> Lines:
     """Describe the signed settings. If one byte changes, one version rejects the other's signature."""
     for name, settings in examples().items():
         revision = Revision(3, "c" * 64, "", OWN, "gateway-a", WHEN, settings).signed(KEY)
@@ -394,7 +399,7 @@ def _interface() -> NetworkInterface:
     return NetworkInterface("lan0", {OWN: (ip_interface("10.0.0.1/24"),), PEER: (ip_interface("10.0.0.2/24"),)})
 
 
-def _messages() -> Lines:
+def _describe_messages() -> Lines:
     """Describe a heartbeat, a sealed message and a pairing, with fixed values instead of random ones."""
     beat = Heartbeat(
         kind=MessageType.BEAT,
@@ -449,5 +454,5 @@ def _messages() -> Lines:
 
 
 if __name__ == "__main__":
-    for name, value in sorted(surface().items()):
+    for name, value in sorted(describe_public_interface().items()):
         print(f"{name}\t{value}")

@@ -11,13 +11,13 @@ import pytest
 from flask_hsmx_cluster.core import values
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
 from tests.compatibility.installation import releases
-from tests.support.declarations import declarations
+from tests.support.declarations import list_request_classes
 
 RECORDS = Path(__file__).parent
 CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
 
 
-def recorded_messages():
+def read_recorded_messages():
     for version in releases():
         for line in (RECORDS / f"messages-{version}.jsonl").read_text().splitlines():
             message = json.loads(line)
@@ -29,7 +29,7 @@ def find_declaration(message):
     channel = message["channel"]
     candidates = {
         declaration.__module__.split(".")[1]: declaration
-        for declaration in declarations(CHANNELS.get(channel, WorkerRequest))
+        for declaration in list_request_classes(CHANNELS.get(channel, WorkerRequest))
         if declaration.wire_name == message["verb"]
     }
     if len(candidates) == 1:
@@ -46,8 +46,8 @@ def contains(written, recorded):
     return written == recorded
 
 
-@pytest.mark.parametrize("message", list(recorded_messages()))
-def test_a_released_message_is_read_and_written_alike(message):
+@pytest.mark.parametrize("message", list(read_recorded_messages()))
+def test_message_of_a_released_version_round_trips_unchanged(message):
     request = find_declaration(message).from_json(message["arguments"])
     assert contains(request.to_json(), message["arguments"])
     assert request.to_json().keys() == message["arguments"].keys()

@@ -13,7 +13,7 @@ import pytest
 
 from flask_hsmx_cluster.history.archive import Archive
 from flask_hsmx_cluster.rehearsal.logbook import Logbook
-from tests.compatibility.records import CAUSE, CLUSTER, example_book, fill_history, read_history
+from tests.compatibility.records import CAUSE, CLUSTER, fill_history, make_example_rehearsals, read_history
 
 RECORDS = Path(__file__).parent
 
@@ -33,5 +33,5 @@ def test_a_released_history_is_read_as_it_was_written(release: Path, tmp_path: P
 @pytest.mark.parametrize("release", sorted(RECORDS.glob("rehearsals-*.json")), ids=lambda path: path.stem)
 def test_released_rehearsals_are_read_as_they_were_written(release: Path) -> None:
     book = Logbook(release, lambda: CLUSTER).book
-    assert book == example_book()
+    assert book == make_example_rehearsals()
     assert book.sheets[0].cause.key == CAUSE.key, "it can still be translated"

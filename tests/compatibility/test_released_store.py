@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster import models
 from flask_hsmx_cluster.core.store.store import NodeStore
 from tests.compatibility.installation import take_out
-from tests.compatibility.node_store import BOOT, contents, fill
+from tests.compatibility.node_store import BOOT, fill_store, read_contents
 
 RELEASED = sorted((Path(__file__).parent).glob("node-store-*.sql"))
 
@@ -23,9 +23,9 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
     released = NodeStore(tmp_path / "released.sqlite")
     present = NodeStore(tmp_path / "new.sqlite", "gateway-a")
     with BOOT:
-        fill(present)
+        fill_store(present)
         released.check_integrity()
-        assert contents(released) == contents(present)
+        assert read_contents(released) == read_contents(present)
     for store in (released, present):
         store.close()
 
@@ -41,6 +41,6 @@ def test_the_recorded_store_has_something_in_every_table() -> None:
     assert empty == ["joining"]
 
 
-def test_a_clone_without_the_released_commit_says_what_it_takes(tmp_path: Path) -> None:
+def test_missing_release_commit_error_suggests_git_fetch(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="git fetch --unshallow"):
         take_out("0" * 40, tmp_path / "released")

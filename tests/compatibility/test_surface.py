@@ -20,7 +20,7 @@ from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
 from flask_hsmx_cluster.version import __version__
 
 from .installation import releases
-from .surface import KEY, examples, surface
+from .surface import KEY, describe_public_interface, examples
 
 RECORDS = Path(__file__).parent
 RELEASED = sorted(RECORDS.glob("released-*.txt"))
@@ -36,10 +36,10 @@ def released(path: Path) -> dict[str, str]:
 
 @pytest.fixture(scope="module")
 def present() -> dict[str, str]:
-    return surface()
+    return describe_public_interface()
 
 
-def is_kept(name: str, before: str, now: str | None) -> bool:
+def is_compatible(name: str, before: str, now: str | None) -> bool:
     """Return whether an interface is backward compatible. It may require less of callers, never more."""
     if now is not None and name.endswith(" needs"):
         return set(now.split(", ")) <= {*before.split(", "), ""}
@@ -57,7 +57,7 @@ def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str,
     lost = [
         f"{name}\n    was  {before[:300]}\n    now  {present.get(name, 'gone')[:300]}"
         for name, before in released(release).items()
-        if not is_kept(name, before, present.get(name))
+        if not is_compatible(name, before, present.get(name))
     ]
     assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
 
@@ -77,7 +77,7 @@ def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) ->
 
 
 @pytest.mark.parametrize("release", RELEASED, ids=lambda path: path.stem)
-def test_settings_that_a_release_signed_are_valid_and_stay_as_they_are(release: Path) -> None:
+def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) -> None:
     """The test of the released interfaces checks that this version signs the settings identically."""
     signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
     assert len(signed) == len(examples())
@@ -127,5 +127,5 @@ def collect_values(value: object, values_by_field: dict[str, list[object]]) -> N
         ("route /role", "role", None, False),
     ],
 )
-def test_a_compatible_change_may_require_less_of_callers(name: str, before: str, now: str | None, kept: bool) -> None:
-    assert is_kept(name, before, now) is kept
+def test_relaxed_requirement_counts_as_a_compatible_change(name: str, before: str, now: str | None, kept: bool) -> None:
+    assert is_compatible(name, before, now) is kept

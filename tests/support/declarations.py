@@ -16,7 +16,7 @@ def import_package():
     return [importlib.import_module(name) for name in names if not name.endswith(".__main__")]
 
 
-def declarations(channel):
+def list_request_classes(channel):
     """Return the package's requests that have a base such as ``PeerRequest``."""
     import_package()
     subclasses = channel.__subclasses__()

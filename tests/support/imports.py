@@ -8,7 +8,7 @@ PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
 MODULES = {".".join(path.relative_to(PACKAGE).with_suffix("").parts): path for path in PACKAGE.rglob("*.py")}
 
 
-def imports_of(module, lazy=False):
+def list_imports(module, lazy=False):
     """Yield what a module imports: our modules by name, libraries in angle brackets.
 
     :param lazy: also what it imports inside functions, or only for mypy.

@@ -211,7 +211,9 @@ class FakeHand:
         if str(address) == self.refuse:
             raise NetworkError("The kernel refused an address", "Mend it.")
         addresses = self._addresses(port)
-        addresses[:] = [existing for existing in addresses if address.version == 4 or ip_interface(existing).ip != address.ip]
+        addresses[:] = [
+            existing for existing in addresses if address.version == 4 or ip_interface(existing).ip != address.ip
+        ]
         addresses.append(str(address))
         self.acts.append(f"+{address}@{port}")
 
@@ -231,7 +233,7 @@ class Operator:
         self._control = agent.control
 
     def __getattr__(self, wire_name: str) -> Callable[..., Any]:
-        declaration = self._control.declaration_of(wire_name)
+        declaration = self._control.get_request_class(wire_name)
         declared = arguments_of(declaration)
         names = sorted(declared, key=lambda name: not declared[name].required)
 
@@ -318,7 +320,7 @@ class World:
         if not self.proofs:
             agent.managers.remove(agent.get(StateDiskManager))
             agent.get(ReadinessManager).ask_peer = lambda: "not asked"
-            agent.get(ReadinessManager)._peer_evidence = lambda _peer, _now: []
+            agent.get(ReadinessManager)._collect_peer_evidence = lambda _peer, _now: []
         gateway = Gateway(config, store, heartbeat, hand, agent, Operator(agent), woken)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
@@ -354,7 +356,7 @@ class World:
         message = base64.b64encode(self.posted[-1][2]).decode()
         return base64.b64decode(self.a.service.peer(message, address)["message"])
 
-    def _at(self, address: str) -> str | None:
+    def _find_gateway_at(self, address: str) -> str | None:
         """Return the gateway that has an address. The active gateway has the virtual IPs."""
         if address.endswith(".100"):
             active = (name for name, gateway in self.gateways.items() if gateway.heartbeat.role == "active")
@@ -367,7 +369,7 @@ class World:
         self.posted.append((tuple(routes), path, body))
         if self.cut or not routes or routes[0].remote in self.unplugged:
             raise PeerUnavailable("The other gateway did not answer (cut).")
-        if (to := self._at(routes[0].remote)) is None:
+        if (to := self._find_gateway_at(routes[0].remote)) is None:
             raise PeerUnavailable("The other gateway did not answer (nobody there).")
 
         def deliver() -> bytes:

@@ -46,13 +46,13 @@ def test_an_interrupted_benchmark_resumes() -> None:
     assert Results.of_this_source("failover", UNITS, again=True).count("outage") == 0
 
 
-def test_figures_of_another_commit_do_not_count(repository: Path) -> None:
+def test_benchmark_results_of_another_commit_are_ignored(repository: Path) -> None:
     Results.of_this_source("failover", UNITS).add({"outage": 12.0})
     commit(repository)
     assert Results.of_this_source("failover", UNITS).count("outage") == 0
 
 
-def test_figures_stay_valid_for_code_that_a_commit_has_not_changed(repository: Path) -> None:
+def test_benchmark_results_stay_valid_while_the_code_is_unchanged(repository: Path) -> None:
     Results.of_this_source("simulation", UNITS, source="as before").add({"outage": 12.0})
     commit(repository)
     assert Results.of_this_source("simulation", UNITS, source="as before").count("outage") == 1

@@ -40,11 +40,11 @@ from tests.tools.chaos.verdict import highest_terms, judge
 VIRTUAL_IP = "10.0.0.100"
 
 
-def first(number: int, seed: int = 7) -> list[Episode]:
+def draw_first_episodes(number: int, seed: int = 7) -> list[Episode]:
     return list(itertools.islice(episodes(seed), number))
 
 
-def good(kind: str = "power_off", on: str = "active") -> Record:
+def make_failover_record(kind: str = "power_off", on: str = "active") -> Record:
     """Return a record without violations: power loss at 101 s, takeover 0.15 s later, recovery at 112 s."""
     record = Record()
     record.begin("episode 3", 100, 113)
@@ -61,7 +61,7 @@ def good(kind: str = "power_off", on: str = "active") -> Record:
     return record
 
 
-def still(kind: str, on: str = "active") -> Record:
+def make_quiet_record(kind: str, on: str = "active") -> Record:
     """Return a record of the same period, in which gateway a stays active without an outage."""
     record = Record()
     record.begin("episode 3", 100, 113)
@@ -74,26 +74,26 @@ def still(kind: str, on: str = "active") -> Record:
     return record
 
 
-def broken(record: Record) -> list[str]:
+def list_violations(record: Record) -> list[str]:
     return [violation.invariant for violation in judge(record).violations]
 
 
 # Fault schedules
 
 
-def test_a_seed_gives_the_same_faults_each_time_and_another_seed_others() -> None:
-    assert first(60) == first(60)
-    assert first(60) != first(60, seed=8)
+def test_fault_schedule_is_determined_by_the_seed() -> None:
+    assert draw_first_episodes(60) == draw_first_episodes(60)
+    assert draw_first_episodes(60) != draw_first_episodes(60, seed=8)
 
 
 def test_the_schedule_has_every_kind_of_fault_alone_and_some_combined() -> None:
-    turn = first(len(KINDS) * 3 // 2)
+    turn = draw_first_episodes(len(KINDS) * 3 // 2)
     assert {episode.case for episode in turn} == {*KINDS, "overlapping"}
     assert [episode.number for episode in turn] == list(range(len(turn)))
 
 
 def test_overlapping_faults_hit_different_parts() -> None:
-    mixed = [episode for episode in first(600) if len(episode.faults) > 1]
+    mixed = [episode for episode in draw_first_episodes(600) if len(episode.faults) > 1]
     assert {len(episode.faults) for episode in mixed} == {2, 3}
     for episode in mixed:
         for earlier, other in itertools.combinations(episode.faults, 2):
@@ -103,7 +103,7 @@ def test_overlapping_faults_hit_different_parts() -> None:
             assert other.after_s <= earlier.after_s + earlier.lasts_s
 
 
-def test_only_the_wanted_kinds_are_drawn() -> None:
+def test_schedule_has_only_the_requested_fault_kinds() -> None:
     drawn = list(itertools.islice(episodes(1, ("loss",)), 5))
     assert [episode.case for episode in drawn] == ["loss"] * 5
 
@@ -111,7 +111,7 @@ def test_only_the_wanted_kinds_are_drawn() -> None:
 # Observations
 
 
-def test_an_outage_is_what_the_control_answered_and_the_virtual_ip_did_not() -> None:
+def test_outage_counts_only_pings_that_the_control_address_answered() -> None:
     gaps = Gaps(0.004)
     for number, at in enumerate((10.0, 10.004, 10.1)):  # a late ping is no outage if it is answered
         gaps.asked(number, at)
@@ -139,7 +139,7 @@ def test_a_single_lost_ping_is_no_outage() -> None:
     assert gaps.answered(10, 10.405) == [["seen", 10.405]]
 
 
-def test_consecutive_answers_of_two_gateways_form_one_overlap() -> None:
+def test_consecutive_arp_replies_from_both_gateways_form_one_overlap() -> None:
     answers = [Interval(1, 1.01), Interval(1.01, 1.02), Interval(1.025, 1.035), Interval(2, 2.01)]
     assert joined(answers, 0.01) == [Interval(1, 1.035), Interval(2, 2.01)]
 
@@ -154,42 +154,42 @@ def test_addresses_of_a_powered_off_gateway_do_not_count() -> None:
 # Invariants
 
 
-def test_every_kind_of_fault_has_a_bound_and_an_injector() -> None:
+def test_every_fault_kind_has_a_time_limit_and_an_injector() -> None:
     assert FAULTS.keys() | HARMLESS.keys() == set(KINDS) == set(INJECTORS)
     assert not FAULTS.keys() & HARMLESS.keys()
     assert all(bound([kind], arbiter=arbiter).why for kind in KINDS for arbiter in ArbiterUse)
 
 
 def test_a_record_without_violations_passes() -> None:
-    verdict = judge(good())
+    verdict = judge(make_failover_record())
     assert verdict.violations == ()
     assert (verdict.case, verdict.faults, verdict.lost) == ("power_off_after_stall", 1, 0)
     assert (verdict.two_ms, round(verdict.none_ms), verdict.converged_s) == (0, 160, 7)
 
 
-def test_two_kernels_with_one_address_are_reported() -> None:
-    record = good()
+def test_same_address_on_both_gateways_is_a_violation() -> None:
+    record = make_failover_record()
     record.add(lane(HELD, "a"), VIRTUAL_IP, 107, 107.002)
-    assert broken(record) == ["two_holders"]
+    assert list_violations(record) == ["two_holders"]
     assert judge(record).two_ms == pytest.approx(2)
 
 
-def test_two_kernels_with_different_addresses_are_fine() -> None:
-    record = good()
+def test_different_addresses_on_the_gateways_are_no_violation() -> None:
+    record = make_failover_record()
     record.add(lane(HELD, "a"), "fd00:0:0:1::100", 107, 113)
-    assert broken(record) == []
+    assert list_violations(record) == []
 
 
-def test_two_macs_that_answer_are_reported() -> None:
-    record = good()
+def test_arp_replies_from_two_macs_are_a_violation() -> None:
+    record = make_failover_record()
     record.add(TWO_MACS, "two", 107, 107.01)
-    assert broken(record) == ["two_holders"]
+    assert list_violations(record) == ["two_holders"]
 
 
 def test_both_gateways_may_serve_during_a_partition() -> None:
-    record = good("partition", on="both")
+    record = make_failover_record("partition", on="both")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105)
-    assert broken(record) == []
+    assert list_violations(record) == []
     assert judge(record).two_ms == pytest.approx(3000)
 
 
@@ -214,21 +214,21 @@ def test_with_an_arbiter_both_may_serve_only_while_it_is_unreachable(
 
 def test_the_overlap_bound_depends_on_the_arbiter_mode() -> None:
     for arbiter, expected in ((ArbiterUse.NONE, []), (ArbiterUse.REQUIRED, ["two_holders"])):
-        record = good("partition", on="both")
+        record = make_failover_record("partition", on="both")
         record.begin("episode 3", 100, 113, arbiter=arbiter)
         record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105)
-        assert broken(record) == expected
+        assert list_violations(record) == expected
 
 
 def test_an_outage_beyond_its_bound_is_reported() -> None:
-    record = good()
+    record = make_failover_record()
     record.add(NO_ANSWER, "gap", 108, 108 + bound(["power_off"]).none_ms / 1000 + 0.001)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 @pytest.mark.parametrize(("patience_ms", "most_ms"), [(0, 1000), (400, 3000), (None, 3000)])
-def test_a_loss_of_power_may_cost_more_only_where_a_stall_is_remembered(patience_ms: int | None, most_ms: int) -> None:
-    record = good()
+def test_power_loss_allows_a_longer_outage_only_after_a_recent_stall(patience_ms: int | None, most_ms: int) -> None:
+    record = make_failover_record()
     record.spans = [span for span in record.spans if not span.lane.startswith(ROLE)]
     details = {} if patience_ms is None else {"patience_ms": patience_ms}
     for gateway in "ab":
@@ -241,74 +241,78 @@ def test_a_loss_of_power_may_cost_more_only_where_a_stall_is_remembered(patience
     "kind, on, most_s",
     [("loss", "active", 1.2), ("freeze_database", "active", 6.3), ("freeze_database", "passive", 1.2)],
 )
-def test_a_gateway_that_answers_and_takes_no_writes_is_reported(kind: str, on: str, most_s: float) -> None:
-    record = still(kind, on)
+def test_reachable_gateway_that_refuses_writes_is_a_violation(kind: str, on: str, most_s: float) -> None:
+    record = make_quiet_record(kind, on)
     record.add(NO_WRITE, "gap", 99, 101 + most_s - 0.2)  # observations before the fault do not count
-    assert broken(record) == []
+    assert list_violations(record) == []
     record.add(NO_WRITE, "gap", 105, 105 + most_s)
-    assert broken(record) == ["no_write"]
+    assert list_violations(record) == ["no_write"]
 
 
-def test_the_firmwares_own_web_app_is_not_judged() -> None:
-    record = still("freeze_web")
+def test_failure_of_the_firmwares_web_app_is_no_violation() -> None:
+    record = make_quiet_record("freeze_web")
     record.add(NO_WRITE, "gap", 101, 113)
-    assert broken(record) == []
+    assert list_violations(record) == []
 
 
 def test_an_address_that_no_kernel_holds_is_an_outage_without_pings() -> None:
-    record = Record(span for span in good().spans if span.lane != NO_ANSWER)
+    record = Record(span for span in make_failover_record().spans if span.lane != NO_ANSWER)
     assert judge(record).none_ms == pytest.approx(150)
     gone = Record(span for span in record.spans if span.lane != lane(HELD, "b"))
-    assert broken(gone) == ["none"]
+    assert list_violations(gone) == ["none"]
 
 
-def test_a_fault_of_the_passive_gateway_may_cost_no_outage() -> None:
-    record = still("power_off", on="passive")
+def test_fault_on_the_passive_gateway_must_cause_no_outage() -> None:
+    record = make_quiet_record("power_off", on="passive")
     record.add(NO_ANSWER, "gap", 102, 103)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 def test_an_outage_is_allowed_during_overlapping_faults_and_briefly_after() -> None:
-    record = good()
+    record = make_failover_record()
     record.add(FAULT, "power_off", 102, 106, gateway="b", on="passive", amount=0, refused="")
     record.add(NO_ANSWER, "gap", 102, 107)
-    assert broken(record) == []
+    assert list_violations(record) == []
     assert judge(record).none_ms == pytest.approx(1000)
     record.add(NO_ANSWER, "gap", 107, 130)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 def test_overlapping_faults_without_extra_bound_are_timed_from_the_first() -> None:
-    record = still("kill_web")
+    record = make_quiet_record("kill_web")
     record.add(FAULT, "clock_agent", 102, 106, gateway="b", on="passive", amount=0, refused="")
-    assert broken(record) == []
+    assert list_violations(record) == []
     record.add(NO_ANSWER, "gap", 103, 104)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 def test_two_faults_of_the_passive_gateway_allow_no_outage() -> None:
-    record = still("freeze_agent", on="passive")
+    record = make_quiet_record("freeze_agent", on="passive")
     record.add(FAULT, "pull_lan", 102, 106, gateway="b", on="passive", amount=0, refused="")
     record.add(NO_ANSWER, "gap", 103, 104)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 def test_a_failover_after_a_harmless_fault_is_reported() -> None:
-    assert broken(still("kill_web")) == broken(still("power_off", on="passive")) == []
-    for record in (still("kill_web"), still("power_off", on="passive")):
+    assert (
+        list_violations(make_quiet_record("kill_web"))
+        == list_violations(make_quiet_record("power_off", on="passive"))
+        == []
+    )
+    for record in (make_quiet_record("kill_web"), make_quiet_record("power_off", on="passive")):
         record.add(lane(ROLE, "b"), "active", 112, 113, term=5)
-        assert broken(record) == ["moved_for_nothing"]
+        assert list_violations(record) == ["moved_for_nothing"]
 
 
 def test_an_active_only_service_running_on_both_gateways_is_reported() -> None:
-    record = still("failover")
+    record = make_quiet_record("failover")
     record.add(lane(SERVED, "b"), "DHCP", 102, 103.5)
-    assert broken(record) == []
+    assert list_violations(record) == []
     record.add(lane(SERVED, "b"), "DHCP", 105, 107)
-    assert broken(record) == ["served_twice"]
+    assert list_violations(record) == ["served_twice"]
 
 
-def test_until_both_agents_have_started_nobody_can_serve() -> None:
+def test_outage_after_booting_both_gateways_counts_from_the_agents_start() -> None:
     record = Record()
     record.begin("episode 3", 100, 130)
     record.add(FAULT, "boot_both", 101, 105, gateway="", on="both", refused="")
@@ -318,66 +322,66 @@ def test_until_both_agents_have_started_nobody_can_serve() -> None:
     record.add(lane(HELD, "a"), VIRTUAL_IP, 115, 130)
     record.add(WORKED, "in order", 105, 120, why="")
     record.add(NO_ANSWER, "gap", 101, 115)
-    assert broken(record) == []
+    assert list_violations(record) == []
     assert judge(record).none_ms == pytest.approx(2000)
     record.add(NO_ANSWER, "gap", 113, 113 + bound(["boot_both"]).none_ms / 1000 + 0.001)
-    assert broken(record) == ["none"]
+    assert list_violations(record) == ["none"]
 
 
 def test_two_active_gateways_after_a_partition_are_reported() -> None:
-    record = good("partition", on="both")
+    record = make_failover_record("partition", on="both")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 104, 105.1)
-    assert broken(record) == []
+    assert list_violations(record) == []
     record.add(lane(HELD, "a"), VIRTUAL_IP, 105.1, 105.4)
-    assert broken(record) == ["two_holders"]
+    assert list_violations(record) == ["two_holders"]
 
 
-def test_a_powered_off_gateway_excuses_no_overlap() -> None:
+def test_overlap_is_a_violation_even_after_a_power_off() -> None:
     assert bound(["power_off", "kill_web"]).two_ms < 100
     assert bound(["power_off", "cut_links", "isolated"]).two_ms == float("inf")
 
 
-def test_an_agent_that_does_not_end_when_asked_is_reported_unless_it_is_frozen() -> None:
-    record = good()
+def test_agent_that_ignores_a_stop_is_a_violation_unless_frozen() -> None:
+    record = make_failover_record()
     refused = "not done: ... 'cluster', 'agent']' timed out after 15 seconds"
     record.add(FAULT, "reboot", 102, 117, gateway="a", on="active", amount=0, refused=refused)
-    assert broken(record) == ["did_not_stop"]
+    assert list_violations(record) == ["did_not_stop"]
     record.add(FAULT, "freeze_agent", 101.5, 110, gateway="a", on="active", amount=0, refused="")
-    assert broken(record) == []
+    assert list_violations(record) == []
 
 
 def test_a_lost_write_is_reported() -> None:
-    record = good()
+    record = make_failover_record()
     record.add(LOST, "lost", 112, 112, count=2, names=["b1", "h1-7"])
-    assert broken(record) == ["lost_acknowledged"]
+    assert list_violations(record) == ["lost_acknowledged"]
     assert judge(record).lost == 2
 
 
 def test_a_pair_that_does_not_converge_is_reported() -> None:
-    record = Record(span for span in good().spans if span.lane != WORKED)
-    assert broken(record) == ["unconverged"]
+    record = Record(span for span in make_failover_record().spans if span.lane != WORKED)
+    assert list_violations(record) == ["unconverged"]
     record.add(WORKED, "not in order", 105, 106, why="gateway-a is not ready")
     assert "gateway-a is not ready" in judge(record).violations[0].text
-    late = Record(span for span in good().spans if span.lane != WORKED)
+    late = Record(span for span in make_failover_record().spans if span.lane != WORKED)
     late.add(WORKED, "in order", 105, 105 + CONVERGED_WITHIN_S + 1, why="")
-    assert broken(late) == ["unconverged"]
+    assert list_violations(late) == ["unconverged"]
 
 
-def test_a_term_that_falls_is_reported() -> None:
-    record = good()
+def test_decreasing_term_is_a_violation() -> None:
+    record = make_failover_record()
     record.add(lane(ROLE, "b"), "active", 113, 114, term=4)
-    assert broken(record) == ["term"]
-    assert [violation.invariant for violation in judge(good(), {"a": 4, "b": 6}).violations] == ["term"]
-    assert highest_terms(good()) == {"a": 4, "b": 5}
+    assert list_violations(record) == ["term"]
+    assert [violation.invariant for violation in judge(make_failover_record(), {"a": 4, "b": 6}).violations] == ["term"]
+    assert highest_terms(make_failover_record()) == {"a": 4, "b": 5}
 
 
 def test_a_fault_that_could_not_be_injected_does_not_count() -> None:
-    record = good()
+    record = make_failover_record()
     record.add(FAULT, "kill_web", 102, 103, gateway="b", on="passive", amount=0, refused="not done: it has no power")
     assert judge(record).faults == 1
 
 
-def test_faults_that_sever_every_wire_together_are_allowed_two_holders() -> None:
+def test_faults_that_together_cut_every_link_allow_two_active_gateways() -> None:
     assert bound(["pull_sync", "pull_backup", "isolated"]).two_ms == float("inf")
     assert bound(["pull_sync", "isolated"]).two_ms == bound(["kill_web", "isolated"]).two_ms < 100
 
@@ -385,20 +389,23 @@ def test_faults_that_sever_every_wire_together_are_allowed_two_holders() -> None
 # Record files and pictures
 
 
-def test_a_record_survives_a_file_and_an_unfinished_line(tmp_path: Path) -> None:
+def test_record_file_is_read_back_despite_a_truncated_line(tmp_path: Path) -> None:
     path = tmp_path / "run.jsonl"
     assert list(read(path)) == []
-    good().append_to(path)
-    good("kill_agent").append_to(path)
+    make_failover_record().append_to(path)
+    make_failover_record("kill_agent").append_to(path)
     with path.open("a") as file:
         file.write('{"lane": "epi')
     records = list(read(path))
-    assert [record.spans for record in records] == [good().spans, good("kill_agent").spans]
+    assert [record.spans for record in records] == [
+        make_failover_record().spans,
+        make_failover_record("kill_agent").spans,
+    ]
     assert len(numbered(records)) == 2
 
 
 def test_the_timeline_picture_is_valid_and_names_the_violation() -> None:
-    record = good()
+    record = make_failover_record()
     record.add(lane(HELD, "a"), VIRTUAL_IP, 107, 107.002)
     record.add(LOST, "lost", 112, 112, count=1, names=["<b1>"])
     picture = draw(record)
@@ -414,18 +421,18 @@ def test_the_timeline_picture_is_valid_and_names_the_violation() -> None:
 
 
 def test_a_picture_of_a_whole_run_has_all_of_its_faults() -> None:
-    spans = still("loss").spans
+    spans = make_quiet_record("loss").spans
     later = Record(Span(each.lane, each.what, each.start + 20, each.end + 20, each.more) for each in spans)
-    texts = [text.text for text in ET.fromstring(draw_run([good(), later], "seed 7")).iter()]
+    texts = [text.text for text in ET.fromstring(draw_run([make_failover_record(), later], "seed 7")).iter()]
     assert {"power_off (a, active)", "loss (a, active)", "Every invariant held in 2 episodes."} <= set(texts)
 
 
 @pytest.mark.parametrize("fault, kept", [("stop_agent", True), ("restart_agent", True), ("kill_backend", False)])
 def test_the_address_of_a_killed_agent_expires_with_its_lease(fault: str, kept: bool) -> None:
-    record = good("partition", on="both")
+    record = make_failover_record("partition", on="both")
     record.add(FAULT, fault, 102, 104, gateway="a", on="active")
     record.add(lane(HELD, "a"), VIRTUAL_IP, 102, 105.2)
-    assert broken(record) == ([] if kept else ["two_holders"])
+    assert list_violations(record) == ([] if kept else ["two_holders"])
 
 
 @pytest.mark.parametrize(

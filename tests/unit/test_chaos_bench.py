@@ -11,7 +11,7 @@ from tests.tools.chaos.bounds import bound
 from tests.tools.chaos.kinds import possible
 
 
-def test_each_kind_of_fault_has_its_cases() -> None:
+def test_chaos_benchmark_has_cases_for_each_fault_kind() -> None:
     wanted = {"faults", "lost_acknowledged", "unconverged", "booting_together", "booting_together_s"}
     for prefix, arbiter in (("", ArbiterUse.NONE), ("asked_", ArbiterUse.ASKED), ("required_", ArbiterUse.REQUIRED)):
         kinds = (*possible(arbiter), "overlapping", "parted", "power_off_after_stall")
@@ -19,7 +19,7 @@ def test_each_kind_of_fault_has_its_cases() -> None:
     assert wanted <= set(chaos.UNITS)
 
 
-def test_the_longest_times_stand_beside_their_bounds(tmp_path: Path) -> None:
+def test_chaos_benchmark_reports_maximum_times_with_their_limits(tmp_path: Path) -> None:
     results = Results("chaos", chaos.UNITS, tmp_path / "figures.jsonl")
     for case, none_ms in (("power_off", 130), ("power_off", 170), ("power_off_after_stall", 1900)):
         results.add({f"two_holders_{case}": 0, f"none_{case}": none_ms, f"no_write_{case}": none_ms + 50, "faults": 1})

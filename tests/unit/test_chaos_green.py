@@ -55,7 +55,7 @@ def test_observations_are_classified_into_outcomes(
     assert judge(Observation(EPISODE, harmless, **observed)) == outcomes
 
 
-def test_only_young_bulk_rows_and_files_may_be_lost() -> None:
+def test_only_recent_bulk_rows_and_files_may_be_lost() -> None:
     old = [Write("sale", "1", "a", 80), Write("accounting", "2", "a", 80), Write("file", "3", "a", 80)]
     last_sale = Write("sale", "4", "a", 99.9)
     young = [Write("accounting", "5", "a", 91), Write("file", "6", "a", 99)]
@@ -73,7 +73,7 @@ def test_only_young_bulk_rows_and_files_may_be_lost() -> None:
         ("routing_lan0", False, False),
     ],
 )
-def test_load_excuses_only_what_it_can_cause(key: str, busy: bool, stalled: bool) -> None:
+def test_only_load_related_warnings_are_attributed_to_load(key: str, busy: bool, stalled: bool) -> None:
     assert caused_by_load(key, stalled=False) == busy
     assert caused_by_load(key, stalled=True) == stalled
 
@@ -87,11 +87,11 @@ def test_150_episodes_cover_every_kind_on_each_gateway() -> None:
     assert {each.wan for each in episodes} == {"shared", "own"}
 
 
-def test_a_seed_draws_the_same_episodes_again() -> None:
+def test_same_seed_generates_the_same_episodes() -> None:
     assert draw_episodes(seed=3, count=20) == draw_episodes(seed=3)[:20] != draw_episodes(seed=4, count=20)
 
 
-def test_the_second_round_has_the_other_wan() -> None:
+def test_repeated_fault_kind_uses_the_other_wan_setup() -> None:
     episodes = draw_episodes(seed=1, count=2, kinds=["forwarding_off"], sides=["passive"])
     assert {(each.side, each.wan) for each in episodes} == {("passive", "shared"), ("passive", "own")}
     assert draw_episodes(seed=1, kinds=["proxy_arp"], sides=["active"]) == []
@@ -124,7 +124,7 @@ def test_the_summary_counts_by_kind_and_names_alarms_violations_and_load() -> No
         (lambda at: ["degraded"] * (55 < at < 65), True, 65),
     ],
 )
-def test_only_a_lasting_warning_ends_the_watch_early(
+def test_only_a_persistent_warning_ends_the_observation_early(
     monkeypatch: pytest.MonkeyPatch, says: Callable[[float], list[str]], green: bool, watched_s: float
 ) -> None:
     class Clock(threading.Event):

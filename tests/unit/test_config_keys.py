@@ -25,7 +25,7 @@ def load(**keys: Any) -> Config:
     return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1.0", **keys})
 
 
-def test_every_list_may_be_json() -> None:
+def test_every_list_setting_accepts_json() -> None:
     texts = {key: f" {json.dumps(value, indent=1)}" for key, value in LISTS.items()}
     assert load(**texts, **PEM_FILES) == load(**LISTS, **PEM_FILES)
     assert load(**dict.fromkeys(LISTS, "[]")) == load()
@@ -33,7 +33,7 @@ def test_every_list_may_be_json() -> None:
 
 @pytest.mark.parametrize("key", LISTS)
 @pytest.mark.parametrize("text", ["[33", "['a']", "[[1]]", "[null]", "[" * 10_000], ids=lambda text: text[:8])
-def test_a_malformed_list_is_refused_by_its_key(key: str, text: str) -> None:
+def test_malformed_list_error_names_the_config_key(key: str, text: str) -> None:
     with pytest.raises(ConfigError, match=key):
         load(**{key: text})
 
@@ -51,7 +51,7 @@ def test_a_malformed_list_is_refused_by_its_key(key: str, text: str) -> None:
         ("HSMX_CLUSTER_QQQ", "remove it."),
     ],
 )
-def test_a_misspelt_key_is_named(caplog: pytest.LogCaptureFixture, key: str, hint: str) -> None:
+def test_misspelt_config_key_is_logged(caplog: pytest.LogCaptureFixture, key: str, hint: str) -> None:
     assert load(**{key: "s3cret"}) == load()
     (message,) = caplog.messages
     assert message.startswith(key)
@@ -59,6 +59,6 @@ def test_a_misspelt_key_is_named(caplog: pytest.LogCaptureFixture, key: str, hin
     assert "s3cret" not in message
 
 
-def test_other_keys_and_the_variables_of_a_hook_pass_silently(caplog: pytest.LogCaptureFixture) -> None:
+def test_unrelated_keys_and_hook_variables_cause_no_warning(caplog: pytest.LogCaptureFixture) -> None:
     load(HSMX_FIREWALL=1, REDIS_CLUSTER_NODES=1, CLUSTER_NAME=1, HSMX_CLUSTER_ROLE="active", HSMX_CLUSTER_HOOKS_FD="3")
     assert not caplog.messages

@@ -30,12 +30,12 @@ from flask_hsmx_cluster.errors import RequestRefused, cause_of, cause_of_errno
         (RequestRefused(Sentence("The list is empty.")), "The list is empty."),
     ],
 )
-def test_common_causes_can_be_translated(error, words):
+def test_common_error_causes_are_translatable(error, words):
     assert cause_of(error) == words
     assert isinstance(cause_of(error), Sentence)
 
 
-def test_other_causes_keep_their_message_without_a_number():
+def test_other_error_causes_keep_their_message_without_the_errno():
     assert cause_of(OSError(errno.ELOOP, "Too many links")) == "Too many links"
     assert cause_of(ValueError("first line\nsecond line")) == "first line"
     assert cause_of_errno(errno.EINVAL) == "Invalid argument"

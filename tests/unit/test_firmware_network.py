@@ -10,24 +10,24 @@ import pytest
 
 from sample_app.firmware import network
 from sample_app.firmware.network import Port
-from sample_app.firmware.network_daemon import Daemon, plan
+from sample_app.firmware.network_daemon import Daemon, plan_address_changes
 
 LAN = Port("lan0", "02:00:00:00:00:01", True, 1500, ("10.0.0.1/24", "10.0.0.9/24"), ("10.0.0.100/32",))
 
 
 def test_only_addresses_that_were_set_before_are_removed() -> None:
-    add, remove = plan([("lan0", "10.0.0.2/24")], [LAN], managed=[("lan0", "10.0.0.1/24")])
+    add, remove = plan_address_changes([("lan0", "10.0.0.2/24")], [LAN], managed=[("lan0", "10.0.0.1/24")])
     assert add == [("lan0", "10.0.0.2/24")]
     assert remove == [("lan0", "10.0.0.1/24")]
 
 
 def test_the_firmware_leaves_leased_addresses_to_the_agent() -> None:
-    add, remove = plan([], [LAN], managed=[("lan0", "10.0.0.100/32")])
+    add, remove = plan_address_changes([], [LAN], managed=[("lan0", "10.0.0.100/32")])
     assert (add, remove) == ([], [])
 
 
 def test_correct_addresses_are_left_unchanged() -> None:
-    assert plan([("lan0", "10.0.0.1/24")], [LAN], managed=[("lan0", "10.0.0.1/24")]) == ([], [])
+    assert plan_address_changes([("lan0", "10.0.0.1/24")], [LAN], managed=[("lan0", "10.0.0.1/24")]) == ([], [])
 
 
 def test_ports_are_read_without_loopback_macvlan_and_link_local() -> None:
@@ -67,10 +67,10 @@ def test_the_daemon_reports_damage_once_and_remembers_the_factory_settings(
 ) -> None:
     monkeypatch.setattr(network, "read_ports", lambda: [LAN])
     daemon = Daemon(tmp_path, tmp_path / "result.json")
-    assert not daemon.turn()
+    assert not daemon.apply_if_changed()
     (tmp_path / network.SETTINGS_FILE).write_text("[]")
-    assert daemon.turn()
-    assert not daemon.turn()
+    assert daemon.apply_if_changed()
+    assert not daemon.apply_if_changed()
     result = network.load_result(tmp_path / "result.json")
     assert result is not None
     assert "damaged" in result.errors[0]
@@ -88,17 +88,17 @@ def test_a_link_in_place_of_a_file_is_not_followed(tmp_path: Path) -> None:
     assert json.loads(secret.read_text())["revision"] == 1
 
 
-def state(path: Path, written_s: float, **data: object) -> None:
+def write_file_at(path: Path, written_s: float, **data: object) -> None:
     """Write a file with a given modification time."""
     path.write_text(json.dumps(data))
     os.utime(path, (written_s, written_s))
 
 
-def applied(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, ...]] | None:
+def run_daemon_once(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> dict[str, tuple[str, ...]] | None:
     """Return the addresses that a turn of the daemon sets, by port."""
     applied_settings: list[network.Settings] = []
     monkeypatch.setattr(daemon, "apply", lambda settings: applied_settings.append(settings) or [])
-    daemon.turn()
+    daemon.apply_if_changed()
     return dict(applied_settings[0].ports) if applied_settings else None
 
 
@@ -107,17 +107,19 @@ def test_addresses_from_the_cluster_settings_take_precedence(tmp_path: Path, mon
     daemon = Daemon(tmp_path, tmp_path / "result.json")
     requested_file = tmp_path / network.STATED_FILE
     wan = {"wan0": ["203.0.113.3/29"]}
-    assert applied(daemon, monkeypatch) is None
-    state(requested_file, 100, in_cluster=True, ports=wan, replaced={})
-    assert applied(daemon, monkeypatch) == {"lan0": LAN.own, "wan0": ("203.0.113.3/29",)}, "the others keep theirs"
-    assert applied(daemon, monkeypatch) is None, "once"
+    assert run_daemon_once(daemon, monkeypatch) is None
+    write_file_at(requested_file, 100, in_cluster=True, ports=wan, replaced={})
+    assert run_daemon_once(daemon, monkeypatch) == {"lan0": LAN.own, "wan0": ("203.0.113.3/29",)}, (
+        "the others keep theirs"
+    )
+    assert run_daemon_once(daemon, monkeypatch) is None, "once"
     own = {"lan0": ["10.0.0.2/24"], "wan0": ["198.51.100.1/24"]}
-    state(tmp_path / network.SETTINGS_FILE, 200, revision=1, ports=own)
-    assert applied(daemon, monkeypatch) == {"lan0": ("10.0.0.2/24",), "wan0": ("203.0.113.3/29",)}
-    state(requested_file, 300, in_cluster=False, ports=wan, replaced={})
-    assert (applied(daemon, monkeypatch) or {})["wan0"] == ("203.0.113.3/29",), "who leaves keeps them"
-    state(tmp_path / network.SETTINGS_FILE, 400, revision=2, ports=own)
-    assert (applied(daemon, monkeypatch) or {})["wan0"] == ("198.51.100.1/24",), "until somebody saves others"
+    write_file_at(tmp_path / network.SETTINGS_FILE, 200, revision=1, ports=own)
+    assert run_daemon_once(daemon, monkeypatch) == {"lan0": ("10.0.0.2/24",), "wan0": ("203.0.113.3/29",)}
+    write_file_at(requested_file, 300, in_cluster=False, ports=wan, replaced={})
+    assert (run_daemon_once(daemon, monkeypatch) or {})["wan0"] == ("203.0.113.3/29",), "who leaves keeps them"
+    write_file_at(tmp_path / network.SETTINGS_FILE, 400, revision=2, ports=own)
+    assert (run_daemon_once(daemon, monkeypatch) or {})["wan0"] == ("198.51.100.1/24",), "until somebody saves others"
     for damage in ("", "[]", '{"in_cluster": true}', '{"in_cluster": true, "ports": {"wan0": ["junk"]}}'):
         requested_file.write_text(damage)
-        assert (applied(daemon, monkeypatch) or {})["wan0"] == ("198.51.100.1/24",)
+        assert (run_daemon_once(daemon, monkeypatch) or {})["wan0"] == ("198.51.100.1/24",)

@@ -7,7 +7,7 @@ from collections import defaultdict
 import pytest
 
 from flask_hsmx_cluster.features import FEATURES
-from tests.support.imports import MODULES, PACKAGE, imports_of
+from tests.support.imports import MODULES, PACKAGE, list_imports
 
 #: The folders of the core, from the lowest to the highest.
 CORE = ("i18n", "linux", "decision", "settings", "rpc", "health", "store", "heartbeat", "node", "web", "cli")
@@ -16,22 +16,22 @@ GROUND = ("errors", "models", "signals", "version")
 #: A feature may have parts that are listed as features of their own, such as ``replication.quarantine``.
 FEATURE_FOLDERS = tuple(dict.fromkeys(feature.partition(".")[0] for feature in FEATURES))
 IMPORTS = sorted(
-    (module, imported) for module in MODULES for imported in imports_of(module, lazy=True) if imported in MODULES
+    (module, imported) for module in MODULES for imported in list_imports(module, lazy=True) if imported in MODULES
 )
 
 
-def folder_of(module):
+def get_folder(module):
     return module.partition(".")[0]
 
 
 def is_core(module):
-    return folder_of(module) in ("core", *GROUND)
+    return get_folder(module) in ("core", *GROUND)
 
 
 def is_feature(module):
     """Return whether a module belongs to a feature. Programs for ``python -m`` do not: they may load any feature."""
     is_program = module.endswith(".__main__") or module == "network.announce"
-    return folder_of(module) in FEATURE_FOLDERS and not is_program
+    return get_folder(module) in FEATURE_FOLDERS and not is_program
 
 
 def test_the_core_imports_no_feature_and_no_assembly():
@@ -47,8 +47,8 @@ def test_a_folder_of_the_core_imports_only_those_below_it():
 def test_a_feature_imports_only_the_core_and_the_features_before_it():
     for module, imported in IMPORTS:
         if is_feature(module) and not is_core(imported):
-            allowed = FEATURE_FOLDERS[: FEATURE_FOLDERS.index(folder_of(module)) + 1]
-            assert folder_of(imported) in allowed, f"{module} imports {imported}"
+            allowed = FEATURE_FOLDERS[: FEATURE_FOLDERS.index(get_folder(module)) + 1]
+            assert get_folder(imported) in allowed, f"{module} imports {imported}"
 
 
 def test_no_folders_import_each_other():
@@ -67,5 +67,5 @@ def test_no_folders_import_each_other():
 
 
 @pytest.mark.parametrize("feature", ["rehearsal"])
-def test_a_feature_that_nothing_builds_on_is_imported_by_nothing(feature):
-    assert [pair for pair in IMPORTS if folder_of(pair[1]) == feature != folder_of(pair[0])] == []
+def test_leaf_feature_is_imported_by_no_other_module(feature):
+    assert [pair for pair in IMPORTS if get_folder(pair[1]) == feature != get_folder(pair[0])] == []

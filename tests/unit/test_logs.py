@@ -36,7 +36,7 @@ raise ValueError("sixth")
 """
 
 
-def said(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
+def capture_log_lines(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
     read, write = os.pipe()
     pipe_stat = os.fstat(write)
     stream = (
@@ -52,7 +52,7 @@ def said(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
 
 
 def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
-    lines = said(logs_to_journal=True)
+    lines = capture_log_lines(logs_to_journal=True)
     assert lines[:3] == ["<6>first\\nsecond", "<4>third", "<3>host: fourth"]
     assert lines[3] == "<3>The thread fifth has failed"
     failed = lines.index("<2>The process has failed")
@@ -62,7 +62,7 @@ def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
 
 
 @pytest.mark.parametrize("to_journal", [True, False])
-def test_a_guests_text_forges_no_line_and_a_database_error_shows_no_row(logs_to_journal: bool) -> None:
+def test_log_escapes_guest_input_and_omits_database_row_values(logs_to_journal: bool) -> None:
     code = r"""
 import logging
 from flask_hsmx_cluster import logs
@@ -74,7 +74,7 @@ try:
 except KeyError:
     raise ValueError(f"refused {guest}\nDETAIL:  Key (name)=(a\n{row}) already exists.")
 """
-    lines = said(logs_to_journal, code)
+    lines = capture_log_lines(logs_to_journal, code)
     assert lines[0].endswith(r"Applied Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert lines[-1].endswith(r"ValueError: refused Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert all(line.isprintable() and "hunter2" not in line for line in lines)
@@ -86,18 +86,18 @@ from flask_hsmx_cluster import errors
 from flask_hsmx_cluster.core.cli import base
 base.print_error(errors.ConfigError("It is wrong.", "Correct it."))
 """
-    assert said(logs_to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
-    assert said(logs_to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
+    assert capture_log_lines(logs_to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
+    assert capture_log_lines(logs_to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
 
 
 def test_outside_the_journal_a_log_line_has_time_and_level() -> None:
-    lines = said(logs_to_journal=False)
+    lines = capture_log_lines(logs_to_journal=False)
     assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond")
     assert lines[0][:2] == "20"
     assert lines[1].endswith(" WARNING flask_hsmx_cluster.test: third")
 
 
-def levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
+def list_log_levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
     return [(record.levelno, record.getMessage()) for record in caplog.records]
 
 
@@ -110,13 +110,13 @@ def test_a_recurring_failure_is_logged_once_per_cause_and_on_recovery(caplog: py
         trouble.failed("No route")
     trouble.over()
     trouble.over()
-    assert levels(caplog) == [
+    assert list_log_levels(caplog) == [
         (30, "No answer within 0.5 s"),
         (30, "No route"),
         (30, "It works again, after it had failed 6 times in 0 s"),
     ]
     trouble.failed("No route")
-    assert levels(caplog)[3:] == [(30, "No route")], "it has begun again"
+    assert list_log_levels(caplog)[3:] == [(30, "No route")], "it has begun again"
 
 
 def test_only_unexpected_errors_log_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
@@ -133,7 +133,7 @@ def test_only_unexpected_errors_log_a_traceback(caplog: pytest.LogCaptureFixture
     assert "Traceback" in str(second.exc_text)
 
 
-def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_error_from_the_same_line_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [1000.0]
     passed = []
     monkeypatch.setattr(logs.time, "monotonic", lambda: now[0])
@@ -169,7 +169,7 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
     ],
 )
 def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, text: str, expected: int) -> None:
-    assert event_log.event_level(kind, severity, text) == expected
+    assert event_log.get_event_level(kind, severity, text) == expected
 
 
 @pytest.mark.parametrize(
@@ -179,26 +179,26 @@ def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, 
         (reasons.received("its agent was stopped")[HandoverReason.HEALTH], logging.WARNING),
     ],
 )
-def test_the_key_of_a_reason_decides_the_level_and_not_its_wording(why: Sentence, expected: int) -> None:
+def test_log_level_depends_on_the_reason_key_not_its_text(why: Sentence, expected: int) -> None:
     text = Sentence("Became active in term %(term)s: %(why)s", term=2, why=why)
-    assert event_log.event_level("active", "info", text) == expected
+    assert event_log.get_event_level("active", "info", text) == expected
 
 
-def alarm(severity: str, text: str, key: str = "certificate") -> dict[str, Any]:
+def make_alarm(severity: str, text: str, key: str = "certificate") -> dict[str, Any]:
     return {"key": key, "severity": severity, "text": text, "remedy": "Renew it.", "since_s": 0.0}
 
 
 def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
-    event_log.event("alarm_certificate", "warning", "It ends in 5 days.")
-    alarms.update([alarm("warning", "It ends in 5 days.")], 5.0)
-    alarms.update([alarm("warning", "It ends in 5 days.")], 10.0)
-    alarms.update([alarm("warning", "It ends in 4 days.")], 20.0)
-    alarms.update([alarm("critical", "It ends today.")], 30.0)
-    alarms.update([alarm("critical", "It ends today.")], 40.0)
+    event_log.log_event("alarm_certificate", "warning", "It ends in 5 days.")
+    alarms.update([make_alarm("warning", "It ends in 5 days.")], 5.0)
+    alarms.update([make_alarm("warning", "It ends in 5 days.")], 10.0)
+    alarms.update([make_alarm("warning", "It ends in 4 days.")], 20.0)
+    alarms.update([make_alarm("critical", "It ends today.")], 30.0)
+    alarms.update([make_alarm("critical", "It ends today.")], 40.0)
     alarms.update([], 50.0)
-    assert levels(caplog) == [
+    assert list_log_levels(caplog) == [
         (30, "It ends in 5 days. Renew it."),
         (40, "It ends today. Renew it."),
         (30, "Cleared: It ends today."),
@@ -209,26 +209,26 @@ def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogC
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
     for now in (5.0, 10.0):
-        alarms.update([alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
+        alarms.update([make_alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
     alarms.update([], 20.0)
-    assert [level for level, _text in levels(caplog)] == [logging.INFO, logging.INFO]
+    assert [level for level, _text in list_log_levels(caplog)] == [logging.INFO, logging.INFO]
 
 
 def test_a_brief_alarm_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
     for now in (5.0, 15.0):
-        alarms.update([alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
+        alarms.update([make_alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
         alarms.update([], now + 5)
-    assert levels(caplog) == []
+    assert list_log_levels(caplog) == []
 
 
 def test_alarms_with_one_cause_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
-    first = alarm("warning", "Cause.", "peer")
-    second = alarm("critical", "More.", "degraded")
+    first = make_alarm("warning", "Cause.", "peer")
+    second = make_alarm("critical", "More.", "degraded")
     for now in (5.0, 10.0, 15.0):
         alarms.update([second | {"cause": "peer"}, first], now)
     alarms.update([second], 40.0)
-    assert [text for _level, text in levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
+    assert [text for _level, text in list_log_levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
     alarms.update([second], 45.0)
-    assert levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"
+    assert list_log_levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"

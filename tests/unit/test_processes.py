@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.support.imports import MODULES, PACKAGE, imports_of
+from tests.support.imports import MODULES, PACKAGE, list_imports
 
 NAME = PACKAGE.name
 #: The names of files and folders that belong to one process.
@@ -18,17 +18,17 @@ PROCESSES = {
 PURE = {"__future__", "collections", "dataclasses", "enum", "functools", "typing"}
 
 
-GRAPH = {module: set(imports_of(module)) for module in MODULES}
+GRAPH = {module: set(list_imports(module)) for module in MODULES}
 
 
-def loads(module):
+def list_loaded_modules(module):
     loaded = [module]
     for name in loaded:
         loaded += GRAPH.get(name, set()).difference(loaded)
     return set(loaded)
 
 
-def process_of(module):
+def get_process(module):
     # Both the sender and the receiver import these.
     if module in ("core.rpc.worker", "core.node.api") or module.endswith("__init__"):
         return None
@@ -39,34 +39,34 @@ def process_of(module):
     ("process", "libraries"),
     [("web app", {"<psycopg>", "<pyroute2>"}), ("agent", {"<flask>", "<psycopg>", "<ssl>"}), ("worker", {"<flask>"})],
 )
-def test_a_process_loads_no_file_of_another_process(process, libraries):
-    modules = [module for module in MODULES if process_of(module) == process]
+def test_process_imports_no_module_of_another_process(process, libraries):
+    modules = [module for module in MODULES if get_process(module) == process]
     assert modules
     for module in modules:
-        assert not {name for name in loads(module) if process_of(name) not in (None, process)}, module
-        assert not loads(module) & libraries, module
+        assert not {name for name in list_loaded_modules(module) if get_process(name) not in (None, process)}, module
+        assert not list_loaded_modules(module) & libraries, module
 
 
 def test_config_and_rules_can_be_loaded_everywhere():
     for module in (module for module in MODULES if module.endswith((".config", ".rules"))):
-        assert not {name for name in loads(module) if process_of(name)}, module
-        assert not loads(module) & {"<flask>", "<psycopg>", "<ssl>"}, module
+        assert not {name for name in list_loaded_modules(module) if get_process(name)}, module
+        assert not list_loaded_modules(module) & {"<flask>", "<psycopg>", "<ssl>"}, module
 
 
 def test_there_is_no_import_cycle():
     assert set(graphlib.TopologicalSorter(GRAPH).static_order()) >= set(MODULES)
 
 
-def test_the_decision_core_knows_nothing_of_the_world():
+def test_decision_core_imports_no_io_modules():
     for module in (module for module in MODULES if module.startswith("core.decision.")):
-        for name in imports_of(module, lazy=True):
+        for name in list_imports(module, lazy=True):
             assert name.startswith(("core.decision.", "core.i18n.sentence")) or name.strip("<>") in PURE, (
                 f"{module} imports {name}"
             )
 
 
 def test_scapy_is_imported_in_one_module():
-    assert [module for module in MODULES if "<scapy>" in imports_of(module, lazy=True)] == ["linux.frames"]
+    assert [module for module in MODULES if "<scapy>" in list_imports(module, lazy=True)] == ["linux.frames"]
 
 
 def test_the_agent_loads_neither_flask_nor_scapy_nor_all_of_pyroute2():

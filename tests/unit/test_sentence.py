@@ -13,11 +13,11 @@ CAUSE = Sentence("%(port)s loses %(share)s %% of its frames", port="100%(port)s"
 TEXT = Sentence("Not ready: %(why)s.", why=CAUSE)
 
 
-def test_a_sentence_is_its_english_text():
+def test_sentence_equals_its_english_text():
     assert TEXT == "Not ready: 100%(port)s loses 20 % of its frames."
 
 
-def test_keys_survive_copies_and_json():
+def test_translation_keys_survive_copying_and_json():
     error = ChecksFailed([Finding("loss", str(copy.deepcopy(TEXT))[:500].strip(), "")])
     wire = json.loads(json.dumps(with_keys({"error": error.as_dict()})))
     assert wire["error"] == error.as_dict(), "an older reader finds the same"
@@ -25,7 +25,7 @@ def test_keys_survive_copies_and_json():
     assert (text.key, text.values["why"].key, text.values["why"].values["share"]) == (TEXT.key, CAUSE.key, "20")
 
 
-def test_a_cut_sentence_is_plain_text():
+def test_truncated_sentence_becomes_plain_text():
     assert type(TEXT[:5]) is str
 
 
@@ -45,11 +45,11 @@ def test_a_cut_sentence_is_plain_text():
         ["%(x)s" * 10_000, {"x": "b" * 10_000}],
     ],
 )
-def test_a_key_that_does_not_spell_its_text_is_ignored(entry):
+def test_translation_key_that_does_not_match_its_text_is_ignored(entry):
     assert type(restored("a b", {"a b": entry})) is str
 
 
-def test_nesting_is_bounded():
+def test_sentence_nesting_depth_is_limited():
     text = "x"
     for _ in range(200):
         text = Sentence("(%(inner)s)", inner=text)
@@ -62,7 +62,7 @@ def test_sentence_keys_are_omitted_from_an_oversized_message():
     assert with_keys(message) == message
 
 
-def test_a_refusal_of_the_peer_arrives_with_its_key(world, monkeypatch):
+def test_peer_error_keeps_its_translation_key(world, monkeypatch):
     def refuse(_action):
         raise RequestRefused(TEXT)
 
@@ -72,7 +72,7 @@ def test_a_refusal_of_the_peer_arrives_with_its_key(world, monkeypatch):
     assert keys_in(refused.value.message) == keys_in(TEXT)
 
 
-def test_stored_events_keep_their_keys_until_they_are_forgotten(world, monkeypatch):
+def test_stored_events_keep_their_translation_keys_until_deleted(world, monkeypatch):
     monkeypatch.setattr(models, "MAX_EVENTS", 2)
     for _ in range(3):
         world.a.store.record("peer_lost", "warning", TEXT, [CAUSE])

@@ -29,7 +29,7 @@ SHOWN = {
 ENGLISH = re.compile(r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/rest_input|^web/(api|access)")
 
 
-def placeholders(text):
+def find_placeholders(text):
     return set(re.findall(r"%\(\w+\)[sd]|\{\w+\}", text))
 
 
@@ -42,16 +42,18 @@ def test_a_catalog_has_all_texts_and_no_others(language):
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
-def test_a_translation_takes_the_values_of_its_text(language):
+def test_translation_has_the_same_placeholders_as_its_source(language):
     for forms in texts():
         translated = messages(language)[forms[0]]
-        assert len(translated) == len(forms) and placeholders(translated[-1]) == placeholders(forms[-1]), forms
-        assert placeholders(translated[0]) <= placeholders("".join(forms)), forms
+        assert len(translated) == len(forms) and find_placeholders(translated[-1]) == find_placeholders(forms[-1]), (
+            forms
+        )
+        assert find_placeholders(translated[0]) <= find_placeholders("".join(forms)), forms
         if "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", forms[0]):
             assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(translated)), forms
 
 
-def test_alarms_events_and_errors_have_marked_texts():
+def test_alarm_event_and_error_texts_are_marked_for_translation():
     bare = []
     for path in PACKAGE.rglob("*.py"):
         name = str(path.relative_to(PACKAGE))
@@ -65,7 +67,7 @@ def test_alarms_events_and_errors_have_marked_texts():
     assert not bare
 
 
-def test_templates_have_no_unmarked_words():
+def test_template_texts_are_marked_for_translation():
     bare = {}
     for path in PACKAGE.rglob("*.html"):
         html = "".join(node.data for node in Environment().parse(path.read_text()).find_all(nodes.TemplateData))
@@ -75,7 +77,7 @@ def test_templates_have_no_unmarked_words():
     assert not bare
 
 
-def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
+def test_nested_sentences_and_numbers_are_translated():
     why = Sentence("%(peer)s did not answer for %(seconds)s s", peer="5.2", seconds="1.5")
     text = Translator("de").gettext(joined([Sentence("Became passive: %(why)s", why=why), "1,200"]))
     assert "5.2" in text
@@ -94,7 +96,7 @@ def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
         ("nl", "1.234,5", "5 mrt"),
     ],
 )
-def test_numbers_and_dates_are_written_as_the_reader_writes_them(language, number, date):
+def test_numbers_and_dates_follow_the_users_locale(language, number, date):
     written = Translator(language).format_time(datetime(2030, 3, 5, 23, 4, tzinfo=UTC))
     assert Translator(language).number(1234.5, 1) == number
     assert written.startswith(date)

@@ -13,24 +13,24 @@ PACKAGE = Path(__file__).parents[2] / "flask_hsmx_cluster"
 SHORT_HELP = 45
 
 
-def commands(group=cluster, path="cluster"):
+def walk_commands(group=cluster, path="cluster"):
     yield path, group
     for name, command in getattr(group, "commands", {}).items():
         if not command.hidden:
-            yield from commands(command, f"{path} {name}")
+            yield from walk_commands(command, f"{path} {name}")
 
 
-def test_no_listing_cuts_the_help_of_a_command():
-    summaries = {path: command.get_short_help_str(SHORT_HELP) for path, command in commands()}
+def test_command_listings_do_not_truncate_help_texts():
+    summaries = {path: command.get_short_help_str(SHORT_HELP) for path, command in walk_commands()}
     assert len(summaries) > 60
     assert not {path: text for path, text in summaries.items() if not 0 < len(text) <= SHORT_HELP or "..." in text}
-    for _path, group in commands():
+    for _path, group in walk_commands():
         listing = " ".join(group.get_help(click.Context(group, terminal_width=78)).split())
         for name, command in getattr(group, "commands", {}).items():
             assert command.hidden or f"{name} {command.get_short_help_str(SHORT_HELP)}" in listing
 
 
-def texts():
+def find_texts():
     """Yield every string literal that is not a docstring, the templates without their comments, and all help."""
     for path in PACKAGE.rglob("*.py"):
         nodes = list(ast.walk(ast.parse(path.read_text())))
@@ -40,9 +40,9 @@ def texts():
                 yield f"{path.relative_to(PACKAGE)}:{node.lineno}", node.value
     for path in PACKAGE.rglob("*.html"):
         yield path.name, re.sub(r"\{#.*?#\}", "", path.read_text(), flags=re.DOTALL)
-    for path, command in commands():
+    for path, command in walk_commands():
         yield path, command.help or ""
 
 
 def test_no_text_points_to_the_docs_folder():
-    assert not [place for place, text in texts() if "docs/" in text]
+    assert not [place for place, text in find_texts() if "docs/" in text]

@@ -38,20 +38,20 @@ EVENTS_WITH_ALARM = frozenset(
 MIN_ALARM_AGE_S = 4.0
 
 
-def event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
+def log_event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
     """Write an event to the log. Only :class:`AlarmLog` logs the start and end of an alarm, with its remedy."""
     if not kind.startswith("alarm_"):
-        log.log(event_level(kind, severity, text), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else "")
+        log.log(get_event_level(kind, severity, text), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else "")
 
 
-def event_level(kind: str, severity: str, text: str) -> int:
+def get_event_level(kind: str, severity: str, text: str) -> int:
     """Return the :mod:`logging` level of an event."""
     if kind == "active":
         return logging.INFO if reasons.is_due_to(text, *reasons.PLANNED) else logging.WARNING
-    return logging.INFO if kind in EVENTS_WITH_ALARM else _level(severity)
+    return logging.INFO if kind in EVENTS_WITH_ALARM else _get_log_level(severity)
 
 
-def _level(severity: str) -> int:
+def _get_log_level(severity: str) -> int:
     return {"info": logging.INFO, "warning": logging.WARNING}.get(severity, logging.ERROR)
 
 
@@ -73,7 +73,7 @@ class AlarmLog:
         alarms = {alarm["key"]: alarm for alarm in raised}
         self._raised = {key: before.get(key) or _LoggedAlarm(now + MIN_ALARM_AGE_S) for key in alarms}
         for key, alarm in alarms.items():
-            level = logging.INFO if key in PLANNED else _level(alarm["severity"])
+            level = logging.INFO if key in PLANNED else _get_log_level(alarm["severity"])
             self._raised[key].update(alarm, level, explained=bool(alarm.get("cause")), now=now)
         for key in before.keys() - alarms.keys():
             before[key].log_cleared()

@@ -94,14 +94,14 @@ def restored(data: Any, keys: object) -> Any:
     depths: dict[str, int] = {}
     for text in sorted(keys, key=len):  # shortest first: a sentence is longer than those nested in it
         match keys[text]:
-            case [str(key), dict(values)] if _spells(text, key, values):
+            case [str(key), dict(values)] if _key_produces_text(text, key, values):
                 depths[text] = 1 + max((depths.get(value, 0) for value in values.values()), default=0)
                 if depths[text] <= MAX_DEPTH:
                     known[text] = Sentence(key, **visit(values, 0))
     return visit(data, 0)
 
 
-def _spells(text: str, key: str, values: Mapping[str, Any]) -> bool:
+def _key_produces_text(text: str, key: str, values: Mapping[str, Any]) -> bool:
     """Return whether a key and its values produce this text, without building a much longer text."""
     names = [name for name in _PLACEHOLDER.findall(key) if name]
     return (

@@ -24,25 +24,25 @@ def gettext(text: str, /, **values: object) -> str:
 
     A value that is markup, such as :func:`moment`, stays markup; all else is escaped then.
     """
-    translator = _translator()
+    translator = _get_translator()
     if any(isinstance(value, Markup) for value in values.values()):
-        return escape(translator.template(text)) % translator.filled(**values)
+        return escape(translator.template(text)) % translator.translate_values(**values)
     return translator.gettext(text, **values)
 
 
 def ngettext(one: str, many: str, count: int, /, **values: object) -> str:
     """Return the text for a count in the reader's language; ``%(n)s`` is the count."""
-    return _translator().ngettext(one, many, count, **values)
+    return _get_translator().ngettext(one, many, count, **values)
 
 
 def language() -> str:
     """Return the language of the page, for its ``lang`` attribute."""
-    wanted = _translator().language.partition("_")[0]
+    wanted = _get_translator().language.partition("_")[0]
     return wanted if wanted in LANGUAGES else "en"
 
 
 def number(value: float, digits: int = 0) -> str:
-    return _translator().number(value, digits)
+    return _get_translator().number(value, digits)
 
 
 def local_time(when: When) -> datetime:
@@ -51,13 +51,13 @@ def local_time(when: When) -> datetime:
         when = datetime.fromisoformat(when)
     elif not isinstance(when, datetime):
         when = datetime.fromtimestamp(when, UTC)
-    return (when if when.tzinfo else when.replace(tzinfo=UTC)).astimezone(_zone())
+    return (when if when.tzinfo else when.replace(tzinfo=UTC)).astimezone(_get_time_zone())
 
 
 def format_time(when: When, style: Style = "datetime") -> str:
     """Format a time for the user's locale. An invalid time, which the peer may send, is returned unchanged."""
     try:
-        return _translator().format_time(local_time(when), style)
+        return _get_translator().format_time(local_time(when), style)
     except (ValueError, OverflowError, OSError):
         return str(when)
 
@@ -73,7 +73,7 @@ def moment(when: When, style: Style = "datetime") -> Markup:
 
 def zone_name() -> str:
     """Return the name of the reader's zone, such as ``Europe/Brussels`` or ``UTC``."""
-    return str(_zone() or datetime.now().astimezone().tzname())
+    return str(_get_time_zone() or datetime.now().astimezone().tzname())
 
 
 #: What templates can call. The host's layout sees these names too, and may have its own ``moment`` or ``language``.
@@ -84,7 +84,7 @@ TEMPLATE_NAMES: dict[str, Any] = {
 }
 
 
-def _translator() -> Translator:
+def _get_translator() -> Translator:
     if not has_request_context() or (request.endpoint or "").rpartition(".")[2].startswith("api_"):
         return Translator()
     if "babel" in current_app.extensions:
@@ -95,7 +95,7 @@ def _translator() -> Translator:
     return Translator(state.config.language if state else "en")
 
 
-def _zone() -> tzinfo | None:
+def _get_time_zone() -> tzinfo | None:
     """Return the browser's zone, else the one that the host chooses for the user; None: the gateway's."""
     if not has_request_context():
         return None

@@ -34,7 +34,7 @@ from .netlink import (
     encode,
 )
 from .ports import Port, write_sysctl
-from .virtual_mac import switch_message
+from .virtual_mac import build_up_down_message
 
 #: The kernel identifies an address by its interface index and IP address.
 Key = tuple[int, str]
@@ -49,7 +49,7 @@ FALLBACK_METRIC = 4096
 FALLBACK_PROTOCOL = 74
 #: Aliases are split into this many groups, and each renewal covers one. That halves the cost of a thousand aliases, and
 #: a missed renewal still leaves a quarter of the lease.
-ALIAS_TURNS = 2
+ALIAS_GROUPS = 2
 _IFA_F_NODAD = 0x02
 _UNIQUE_LOCAL = IPv6Network("fc00::/7")
 _ABSENT = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
@@ -179,15 +179,15 @@ class AddressLease:
         adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
         deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
         self._adding = {address.key: adding.build(address) for address in self.addresses}
-        self._switches = [switch_message(index, up=True) for index in self._switched]
+        self._switches = [build_up_down_message(index, up=True) for index in self._switched]
         aliases = [address.key for address in self.addresses if address.alias]
         self._first = [address.key for address in self.addresses if not address.alias]
-        self._turns = [aliases[turn::ALIAS_TURNS] for turn in range(ALIAS_TURNS)]
-        self._routes = [_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
+        self._turns = [aliases[turn::ALIAS_GROUPS] for turn in range(ALIAS_GROUPS)]
+        self._routes = [_build_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
         # Delete in reverse order, or the kernel would promote each secondary address in turn.
         self._release = [deleting.build(address) for address in reversed(self.addresses)]
-        self._release += [switch_message(index, up=False) for index in self._switched]
-        self._no_routes = [_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]
+        self._release += [build_up_down_message(index, up=False) for index in self._switched]
+        self._no_routes = [_build_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]
         first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
         #: The first address of each network.
         self.networks = list(first.values())
@@ -195,8 +195,8 @@ class AddressLease:
             address.key: SharedRoute(network, None, address.interface.ip, address.index)
             for (_port, network), address in first.items()
         }
-        self._fallbacks = {key: _route_message(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
-        self._no_routes += [_route_message(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
+        self._fallbacks = {key: _build_route_message(route, lease_s, RTM_NEWROUTE) for key, route in fallbacks.items()}
+        self._no_routes += [_build_route_message(route, lease_s, RTM_DELROUTE) for route in fallbacks.values()]
         self._held = False
         self._turn = 0
 
@@ -216,7 +216,7 @@ class AddressLease:
         if not self._held:
             self.hold()
             return
-        self._turn = (self._turn + 1) % ALIAS_TURNS
+        self._turn = (self._turn + 1) % ALIAS_GROUPS
         self._send(self._first + self._turns[self._turn])
 
     def hold_for(self, lease_s: int) -> None:
@@ -287,7 +287,7 @@ class _AddressMessageBuilder:
         interface = address.interface
         key = (interface.version, interface.network.prefixlen, address.index, address.preferred)
         if key not in self._known:
-            self._known[key] = _address_message(address, self._lease_s, self._kind)
+            self._known[key] = _build_address_message(address, self._lease_s, self._kind)
         message = bytearray(self._known[key])
         packed = interface.ip.packed
         other = ip_address(peer).packed if peer else packed
@@ -296,7 +296,7 @@ class _AddressMessageBuilder:
         return message
 
 
-def _address_message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
+def _build_address_message(address: SharedAddress, lease_s: int, kind: int) -> bytearray:
     message = AddressMessage()
     interface = address.interface
     message["family"] = socket.AF_INET if interface.version == 4 else socket.AF_INET6
@@ -314,7 +314,7 @@ def _address_message(address: SharedAddress, lease_s: int, kind: int) -> bytearr
     return encode(message, kind, NLM_F_CREATE | NLM_F_REPLACE if kind == RTM_NEWADDR else 0)
 
 
-def _route_message(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
+def _build_route_message(route: SharedRoute, lease_s: int, kind: int) -> bytearray:
     message = RouteMessage()
     message["family"] = socket.AF_INET if route.destination.version == 4 else socket.AF_INET6
     message["dst_len"] = route.destination.prefixlen

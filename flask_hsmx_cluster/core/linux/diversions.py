@@ -49,8 +49,8 @@ def _rule_diverts(body: memoryview, source: Address, neighbour: Address) -> bool
     matches = (
         attrs.get(_FRA_IIFNAME, b"lo\0") == b"lo\0"
         and _FRA_FWMARK not in attrs
-        and _covers(attrs.get(_SOURCE), source_length, source)
-        and _covers(attrs.get(_DESTINATION), destination_length, neighbour)
+        and _prefix_covers(attrs.get(_SOURCE), source_length, source)
+        and _prefix_covers(attrs.get(_DESTINATION), destination_length, neighbour)
     )
     return matches != bool(flags & _FIB_RULE_INVERT)
 
@@ -61,10 +61,10 @@ def _route_diverts(body: memoryview, neighbour: Address, prefixlen: int, device:
     return (
         table == _TABLE_MAIN
         and length >= prefixlen
-        and _covers(attrs.get(_DESTINATION), length, neighbour)
+        and _prefix_covers(attrs.get(_DESTINATION), length, neighbour)
         and int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder) != device
     )
 
 
-def _covers(prefix: bytes | None, length: int, address: Address) -> bool:
+def _prefix_covers(prefix: bytes | None, length: int, address: Address) -> bool:
     return prefix is None or address in ip_network((prefix, length), strict=False)

@@ -65,7 +65,7 @@ class Injector:
 
         :raises CannotInject: the kernel refused.
         """
-        add_filter = _redirect_filter_message(device, frames[0][6:12])
+        add_filter = _build_redirect_filter(device, frames[0][6:12])
         if not self._prepared or self._requests.attempt([add_filter]):
             # Somebody may have removed the queue, and a killed agent may have left its filter.
             refusals = self._requests.attempt([self._add_queue, self._delete_filter, add_filter])
@@ -82,7 +82,7 @@ class Injector:
 
 
 @lru_cache(maxsize=32)
-def _redirect_filter_message(device: int, source_mac: bytes) -> bytearray:
+def _build_redirect_filter(device: int, source_mac: bytes) -> bytearray:
     """Return the message that adds the filter. The loopback device's own frames have no MAC, so they never match."""
     key = struct.Struct("=4s4si4x")  # mask, value, offset from the network header
     keys = key.pack(b"\xff" * 4, source_mac[:4], -8) + key.pack(b"\xff" * 2, source_mac[4:], -4)

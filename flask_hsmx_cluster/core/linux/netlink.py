@@ -68,14 +68,14 @@ def _import_messages() -> tuple[Any, ...]:
         bare.__spec__ = spec
         sys.modules[_PYROUTE2] = bare
         try:
-            return _message_classes()
+            return _load_message_classes()
         finally:
             # A later ``import pyroute2`` gets the complete package.
             del sys.modules[_PYROUTE2]
-    return _message_classes()
+    return _load_message_classes()
 
 
-def _message_classes() -> tuple[Any, ...]:
+def _load_message_classes() -> tuple[Any, ...]:
     from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
     from pyroute2.netlink.rtnl.ifinfmsg import ifinfmsg
     from pyroute2.netlink.rtnl.rtmsg import rtmsg
@@ -183,7 +183,7 @@ def family_of(address: bytes) -> int:
     return socket.AF_INET if len(address) == 4 else socket.AF_INET6
 
 
-def messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
+def split_messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
     """Yield (type, sequence number, body) of each netlink message in a datagram."""
     view = memoryview(data)
     offset = 0
@@ -253,7 +253,7 @@ class RequestSocket:
         try:
             self._socket.send(b"".join(chunk))
             while True:
-                for kind, sequence, body in messages(self._socket.recv(_RECEIVE_ONE)):
+                for kind, sequence, body in split_messages(self._socket.recv(_RECEIVE_ONE)):
                     if kind == NLMSG_ERROR and first <= sequence <= last:
                         if number := -_ERROR.unpack_from(body)[0]:
                             errors[sequence - first] = number
@@ -279,7 +279,7 @@ class RequestSocket:
             self._socket.send(message.data)
             while True:
                 data = self._socket.recv(_RECEIVE)
-                for offset, reply_kind in _message_offsets(data, self._sequence):
+                for offset, reply_kind in _find_message_offsets(data, self._sequence):
                     if reply_kind == NLMSG_DONE:
                         return
                     if reply_kind == NLMSG_ERROR:
@@ -317,7 +317,7 @@ class RequestSocket:
         if incoming:
             request += attribute(_RTA_IIF, incoming.to_bytes(4, sys.byteorder))
         replies = self.query(RTM_GETROUTE, request)
-        return _kernel_route(replies[0]) if replies else KernelRoute(0)
+        return _parse_route(replies[0]) if replies else KernelRoute(0)
 
     def neighbours(self, device: int, family: int) -> list[bytes]:
         """Return the packed addresses that have answered on a device.
@@ -343,7 +343,7 @@ class RequestSocket:
         try:
             self._socket.send(_HEADER.pack(_HEADER.size + len(request), kind, flags, self._sequence, 0) + request)
             while True:
-                for reply_kind, sequence, body in messages(self._socket.recv(_RECEIVE if dump else _RECEIVE_ONE)):
+                for reply_kind, sequence, body in split_messages(self._socket.recv(_RECEIVE if dump else _RECEIVE_ONE)):
                     if sequence != self._sequence:
                         continue
                     if reply_kind in (NLMSG_ERROR, NLMSG_DONE):
@@ -362,7 +362,7 @@ class RequestSocket:
             yield memoryview(data)[offset + _HEADER.size : offset + length]
 
 
-def carrier_of(flags: int) -> bool:
+def has_carrier(flags: int) -> bool:
     """Return whether the interface is up and has a carrier."""
     return bool(flags & _IFF_UP and flags & _IFF_LOWER_UP)
 
@@ -377,10 +377,10 @@ def kernel_link(body: memoryview) -> KernelLink | None:
     info = attributes(memoryview(attrs.get(_IFLA_LINKINFO, b"")))
     master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
     part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
-    return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), carrier_of(flags), part_of)
+    return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), has_carrier(flags), part_of)
 
 
-def _kernel_route(body: memoryview) -> KernelRoute:
+def _parse_route(body: memoryview) -> KernelRoute:
     _family, _prefixlen, _source_length, kind = _ROUTE.unpack_from(body)
     attrs = attributes(body[_ROUTE.size :])
     device = int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder)
@@ -414,7 +414,7 @@ def attributes(body: memoryview) -> dict[int, bytes]:
     return by_type
 
 
-def _message_offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
+def _find_message_offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
     offset = 0
     while offset + 16 <= len(data):
         length, kind, _flags, number, _pid = _HEADER.unpack_from(data, offset)
@@ -463,7 +463,7 @@ class MonitorSocket:
         pending: list[tuple[int, int, memoryview]] = []
         for _ in range(64):
             try:
-                pending.extend(messages(self._socket.recv(_RECEIVE)))
+                pending.extend(split_messages(self._socket.recv(_RECEIVE)))
             except BlockingIOError:
                 break
             except OSError:  # ENOBUFS: events were lost; the caller rereads the state

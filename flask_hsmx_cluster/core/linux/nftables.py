@@ -53,7 +53,7 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     return done.stdout
 
 
-def replacement(name: str, body: str) -> str:
+def build_replace_script(name: str, body: str) -> str:
     """Return a script that replaces an ``inet`` table in one transaction.
 
     :param body: its chains; empty: the table is removed.
@@ -64,11 +64,11 @@ def replacement(name: str, body: str) -> str:
 
 
 def replace_table(name: str, body: str) -> None:
-    """Replace or remove a table (see :func:`replacement`).
+    """Replace or remove a table (see :func:`build_replace_script`).
 
     :raises ToolFailed: the kernel refused; nothing has changed.
     """
-    run("nft", "-f", "-", stdin=replacement(name, body))
+    run("nft", "-f", "-", stdin=build_replace_script(name, body))
 
 
 def listed(name: str) -> str:

@@ -66,7 +66,7 @@ class EchoSocket:
         :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
         """
         try:
-            for ethertype, packet in _cached_packets(echo, self._token, insist):
+            for ethertype, packet in _build_packets_cached(echo, self._token, insist):
                 self._socket.sendto(packet, (echo.port, ethertype, 0, 0, echo.target_mac))
         except OSError:
             return False
@@ -78,7 +78,7 @@ class EchoSocket:
 
 
 @lru_cache(maxsize=64)  # the same pings are sent each second
-def _cached_packets(echo: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
+def _build_packets_cached(echo: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
     return tuple(packets(echo, token, insist))
 
 
@@ -109,14 +109,14 @@ def ip_packet(
     """Return an ICMP or TCP packet between packed addresses, with its checksums."""
     ends = source + target
     pseudo_header = b"" if protocol == socket.IPPROTO_ICMP else ends + struct.pack("!HH", protocol, len(payload))
-    payload = _with_checksum(payload, 16 if protocol == socket.IPPROTO_TCP else 2, pseudo_header)
+    payload = _insert_checksum(payload, 16 if protocol == socket.IPPROTO_TCP else 2, pseudo_header)
     if len(target) == 16:
         return struct.pack("!IHBB", 6 << 28, len(payload), protocol, hops) + ends + payload
     flags = 0 if may_fragment else _DONT_FRAGMENT
     header = struct.pack("!BxH2xHBB2x", 0x45, 20 + len(payload), flags, hops, protocol) + ends
-    return _with_checksum(header, 10) + payload
+    return _insert_checksum(header, 10) + payload
 
 
-def _with_checksum(data: bytes, at: int, before: bytes = b"") -> bytes:
+def _insert_checksum(data: bytes, at: int, before: bytes = b"") -> bytes:
     checksum = -int.from_bytes(before + data) % 0xFFFF  # the ones' complement of the sum of all words (RFC 1071)
     return data[:at] + checksum.to_bytes(2) + data[at + 2 :]

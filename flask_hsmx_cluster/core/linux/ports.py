@@ -14,7 +14,7 @@ from pathlib import Path
 from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence, printable_only
 from ..values import Interface
-from .netlink import NLM_F_DUMP, NLM_F_REQUEST, RequestSocket, carrier_of, messages
+from .netlink import NLM_F_DUMP, NLM_F_REQUEST, RequestSocket, has_carrier, split_messages
 
 _IFF_LOOPBACK = 0x8
 _IFF_NOARP = 0x80
@@ -75,19 +75,19 @@ def read_ports(requests: RequestSocket) -> list[Port]:
         kind = (info.get_attr("IFLA_INFO_KIND") if info else None) or "ethernet"
         ports.append(
             Port(
-                name=_printable(link.get_attr("IFLA_IFNAME")),
+                name=_make_printable(link.get_attr("IFLA_IFNAME")),
                 index=link["index"],
                 mac=link.get_attr("IFLA_ADDRESS") or "",
                 kind=kind,
                 mtu=link.get_attr("IFLA_MTU") or 0,
-                carrier=carrier_of(link["flags"]),
+                carrier=has_carrier(link["flags"]),
                 addresses=tuple(addresses.get(link["index"], ())),
             )
         )
     return ports
 
 
-def _printable(name: str | bytes) -> str:
+def _make_printable(name: str | bytes) -> str:
     """Make an interface name printable; Linux allows almost any bytes. An altered name is invalid in settings."""
     text = name.decode(errors="replace") if isinstance(name, bytes) else name
     return printable_only(text, "\N{REPLACEMENT CHARACTER}")
@@ -147,7 +147,7 @@ def has_proxy_entries() -> bool:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_LIST_PROXIES)
         reply = kernel.recv(4096, socket.MSG_DONTWAIT)  # the kernel has answered within ``send``
-    return any(kind == _RTM_NEWNEIGH for kind, _sequence, _body in messages(reply))
+    return any(kind == _RTM_NEWNEIGH for kind, _sequence, _body in split_messages(reply))
 
 
 def exists(name: str) -> bool:

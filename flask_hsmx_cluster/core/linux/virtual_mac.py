@@ -49,7 +49,7 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
     :raises NetworkError: the kernel refused.
     """
     name = device_name(parent.name)
-    device = _find(requests, name)
+    device = _find_device(requests, name)
     if device is not None and device.mac != mac:
         remove_device(requests, device)
         device = None
@@ -70,7 +70,7 @@ def ensure_device(requests: RequestSocket, parent: Port, mac: str) -> Port:
             ),
         ]
         requests.transact([encode(message, RTM_NEWLINK, NLM_F_CREATE | NLM_F_EXCL)], frozenset({errno.EEXIST}))
-        device = _find(requests, name)
+        device = _find_device(requests, name)
     if device is None:
         raise NetworkError(
             Sentence("The kernel did not create the device for the virtual MAC on %(name)s.", name=parent.name),
@@ -96,7 +96,7 @@ def remove_device(requests: RequestSocket, device: Port) -> None:
     requests.transact([encode(message, RTM_DELLINK, 0)], frozenset({errno.ENODEV}))
 
 
-def switch_message(index: int, up: bool) -> bytearray:
+def build_up_down_message(index: int, up: bool) -> bytearray:
     """Return the prebuilt message that brings a device up or down."""
     message = LinkMessage()
     message["index"] = index
@@ -105,5 +105,5 @@ def switch_message(index: int, up: bool) -> bytearray:
     return encode(message, RTM_NEWLINK, 0)
 
 
-def _find(requests: RequestSocket, name: str) -> Port | None:
+def _find_device(requests: RequestSocket, name: str) -> Port | None:
     return next((port for port in read_ports(requests) if port.name == name), None)

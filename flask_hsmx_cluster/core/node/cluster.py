@@ -74,7 +74,7 @@ class Cluster:
     def identify(self) -> None:
         """Check whether the node store was written on this machine."""
         former = self.foreign
-        self._copied = not self._store.identify(self.machine_id(), self._macs())
+        self._copied = not self._store.identify(self.machine_id(), self._read_macs())
         # The store may come from an agent that ran in the firmware image. That matters only for a cluster member.
         member = self._store.revision_state() is not None or self._store.joining() is not None
         self.foreign = self._copied and member
@@ -93,13 +93,13 @@ class Cluster:
 
     def renew_identity(self) -> None:
         """Give this standalone gateway a new node id."""
-        self._store.reset_identity(self.machine_id(), self._macs())
+        self._store.reset_identity(self.machine_id(), self._read_macs())
         self.foreign = self._copied = False
 
     def machine_id(self) -> str:
         return machine_id(Path(self._config.state_dir))
 
-    def _macs(self) -> dict[str, str]:
+    def _read_macs(self) -> dict[str, str]:
         return {
             str(port["name"]): str(port["mac"])
             for port in self._heartbeat.ports()
@@ -206,9 +206,9 @@ class Cluster:
     @property
     def replaced(self) -> bool:
         """Whether this gateway was replaced in its cluster, which makes its cluster key a retired key."""
-        return not self.foreign and self._retired(self._store.keys())
+        return not self.foreign and self._is_any_key_retired(self._store.keys())
 
-    def _retired(self, keys: Sequence[Key]) -> bool:
+    def _is_any_key_retired(self, keys: Sequence[Key]) -> bool:
         return not set(keys).isdisjoint(self._store.retired_keys())
 
     def membership(
@@ -217,7 +217,7 @@ class Cluster:
         """Return the membership for the heartbeat loop; None outside of a cluster, or after a replacement."""
         revision_state = revision_state or self.revision_state()
         keys = tuple(keys) or self._store.keys()
-        if revision_state is None or self._retired(keys):
+        if revision_state is None or self._is_any_key_retired(keys):
             return None
         known = (*self._store.keys(), *self._store.retired_keys())
         return Membership(
@@ -266,7 +266,7 @@ class Cluster:
                 self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
                 self._store.save_revision_state(revision_state, keys)
             except BaseException:
-                self._restore(former)
+                self._restore_membership(former)
                 raise
         self._reapply_shared(
             interfaces_config.configured_addresses(former.settings.interfaces, self.node_id) if former else {}, wanted
@@ -291,7 +291,7 @@ class Cluster:
                 "apply_failed", "warning", Sentence("The virtual IPs could not be applied again."), [error.message]
             )
 
-    def _restore(self, former: Membership | None) -> None:
+    def _restore_membership(self, former: Membership | None) -> None:
         try:
             self._heartbeat.apply(former)
         except ClusterError as error:
@@ -309,7 +309,7 @@ class Cluster:
             self._heartbeat.apply(None)
             self._store.forget_cluster()
         except BaseException:
-            self._restore(former)
+            self._restore_membership(former)
             raise
         self.restore_own_addresses()  # the addresses stay, but are recorded as no longer managed by a cluster
         for listener in self.address_listeners:

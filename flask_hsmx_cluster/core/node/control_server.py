@@ -79,7 +79,7 @@ class ControlServer:
         self._relays = threading.BoundedSemaphore(MAX_RELAYED)
         self._slow_requests = threading.BoundedSemaphore(MAX_SLOW_REQUESTS)
         self._clock = clock
-        self._buckets = {(uid, source): _TokenBucket(clock()) for uid in self._allowed for source in _Source}
+        self._buckets = {(uid, source): _TokenBucket(clock()) for uid in self._allowed for source in _RequestSource}
         self._listener: socket.socket | None = None
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._accept, name="control socket", daemon=True)
@@ -150,8 +150,8 @@ class ControlServer:
     def _serve(self, connection: socket.socket) -> None:
         try:
             with connection:
-                answer = self._answer(connection)
-                _send(connection, answer)
+                answer = self._answer_request(connection)
+                _send_reply(connection, answer)
                 _drain(connection)
         except LoopEnded:
             # Send no answer, as if the agent had exited. Clients of version 0.1 then also wait for the next agent..
@@ -161,10 +161,10 @@ class ControlServer:
         finally:
             self._free_slots.release()
 
-    def _answer(self, connection: socket.socket) -> Mapping[str, object]:
+    def _answer_request(self, connection: socket.socket) -> Mapping[str, object]:
         """Return the answer to the connection's request. Raises only if the connection or the heartbeat loop ends."""
         try:
-            uid = _uid_of(connection)
+            uid = _read_caller_uid(connection)
             if uid not in self._allowed:
                 raise NotAllowed(
                     Sentence("User id %(uid)s may not use the control socket.", uid=uid),
@@ -172,7 +172,7 @@ class ControlServer:
                 )
             verb, arguments, name = _parse(_read_line(connection, self._slow_callers[uid]))
             request = self._dispatcher.read(verb, arguments)
-            if not self._buckets[uid, self._source_of(verb, arguments)].take(self._clock()):
+            if not self._buckets[uid, self._classify_source(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
             with user.acting(name):
                 return {"ok": True, "result": self._dispatch(request) or {}}
@@ -181,10 +181,10 @@ class ControlServer:
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
 
-    def _source_of(self, verb: str, arguments: dict[str, Any]) -> _Source:
+    def _classify_source(self, verb: str, arguments: dict[str, Any]) -> _RequestSource:
         if not VERBS[verb].relayed:
-            return _Source.OPERATOR
-        return _Source.PEER if self._is_peer_address(arguments.get("address", "")) else _Source.NETWORK
+            return _RequestSource.OPERATOR
+        return _RequestSource.PEER if self._is_peer_address(arguments.get("address", "")) else _RequestSource.NETWORK
 
     def _dispatch(self, request: ControlRequest[object]) -> object:
         verb = request.wire_name
@@ -209,7 +209,7 @@ class ControlServer:
                 bound.release()
 
 
-class _Source(Enum):
+class _RequestSource(Enum):
     """The origin of a request. Each has its own rate limit, so that a flood on the public endpoints locks out neither
     the operator nor the peer."""
 
@@ -219,7 +219,6 @@ class _Source(Enum):
 
 
 class _TokenBucket:
-
     def __init__(self, now: float) -> None:
         self._tokens = BURST
         self._at = now
@@ -259,7 +258,7 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
     :raises RequestRefused: it is too long, cut off, or late.
     """
     line = bytearray()
-    if _continue_line(connection, line, FAST_READ_TIMEOUT_S):
+    if _read_rest_of_line(connection, line, FAST_READ_TIMEOUT_S):
         return bytes(line)
     if not slow.acquire(blocking=False):
         connection.shutdown(socket.SHUT_RD)  # this input is not read further, so do not wait for it
@@ -267,14 +266,14 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
             Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
         )
     try:
-        if _continue_line(connection, line, READ_TIMEOUT_S):
+        if _read_rest_of_line(connection, line, READ_TIMEOUT_S):
             return bytes(line)
     finally:
         slow.release()
     raise RequestRefused(Sentence("The request did not arrive in time."))
 
 
-def _continue_line(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
+def _read_rest_of_line(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
     """Continue reading; return False if the line is incomplete at the timeout."""
     deadline = time.monotonic() + timeout_s
     while not line.endswith(b"\n"):
@@ -294,13 +293,13 @@ def _continue_line(connection: socket.socket, line: bytearray, timeout_s: float)
     return True
 
 
-def _uid_of(connection: socket.socket) -> int:
+def _read_caller_uid(connection: socket.socket) -> int:
     raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     _pid, uid, _gid = _CREDENTIALS.unpack(raw)
     return int(uid)
 
 
-def _send(connection: socket.socket, answer: Mapping[str, object]) -> None:
+def _send_reply(connection: socket.socket, answer: Mapping[str, object]) -> None:
     line = json.dumps(with_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # the client would not read a longer line
         error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))

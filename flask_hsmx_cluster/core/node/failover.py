@@ -61,7 +61,10 @@ class FailoverManager(Manager):
 
     def periodic_jobs(self) -> Periodic:
         return {
-            FAILBACK_JOB: (lambda: FAILBACK_INTERVAL_S if self._has_preferred() else DORMANT_S, self._gate_failback),
+            FAILBACK_JOB: (
+                lambda: FAILBACK_INTERVAL_S if self._has_preferred_gateway() else DORMANT_S,
+                self._update_failback_block,
+            ),
             "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
         }
 
@@ -93,7 +96,7 @@ class FailoverManager(Manager):
         return self._move_role(force=False)
 
     def _prepare_failover(self, force: bool) -> None:
-        """Require readiness, and wait for pending files and rows to reach the peer while this gateway is still active."""
+        """Require readiness, and let pending files and rows reach the peer while this gateway is active."""
         self._readiness.require_reachable_peer()  # the other checks would name only the effects of a silent gateway
         self._check_handover()
         if force:
@@ -159,13 +162,13 @@ class FailoverManager(Manager):
 
     # -- failback ---------------------------------------------------------------------------------------------
 
-    def _has_preferred(self) -> bool:
+    def _has_preferred_gateway(self) -> bool:
         settings = self._cluster.settings()
         return settings is not None and bool(settings.advanced.preferred)
 
-    def _gate_failback(self) -> str:
+    def _update_failback_block(self) -> str:
         """Block the failback while a manager objects, or a failover would not work."""
-        if not self._has_preferred():
+        if not self._has_preferred_gateway():
             return "no gateway is preferred"
         obstacle = next(filter(None, (manager.failback_obstacle() for manager in self._managers)), "")
         if not obstacle and not (readiness := self._readiness.watch(self._heartbeat.snapshot())).ready:

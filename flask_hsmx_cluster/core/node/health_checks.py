@@ -56,19 +56,19 @@ class HealthChecks(Manager):
 
     def check_disk(self) -> str:
         directories = [directory for manager in self._managers for directory in manager.directories()]
-        is_low, state = disk_is_low([self._config.state_dir, *directories])
+        is_low, state = check_disk_space([self._config.state_dir, *directories])
         self._heartbeat.report_health(Cause(CauseKind.DISK), is_low)
         return state
 
     def check_database(self, url: str) -> str:
-        is_silent, state = database_is_silent(url)
+        is_silent, state = probe_database(url)
         faults = () if is_silent else (manager.database_fault() for manager in self._managers)
         fault = next(filter(None, faults), "")
         self._heartbeat.report_health(Cause(CauseKind.DATABASE), is_silent or bool(fault))
         return fault or state
 
 
-def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
+def check_disk_space(directories: Iterable[str]) -> tuple[bool, str]:
     """Return whether the disk of any of these directories is nearly full, and a description of the fullest disk.
 
     Directories that this user cannot access are skipped.
@@ -81,7 +81,7 @@ def disk_is_low(directories: Iterable[str]) -> tuple[bool, str]:
     return least < MIN_DISK_FREE, Sentence("%(mb)s MB free", mb=least // (1024 * 1024))
 
 
-def database_is_silent(url: str) -> tuple[bool, str]:
+def probe_database(url: str) -> tuple[bool, str]:
     """Return whether the host's PostgreSQL fails to answer, and a description of its state.
 
     The probe is an SSLRequest, which needs no credentials, session or driver (7 MB in the agent). A database without a
@@ -97,7 +97,7 @@ def database_is_silent(url: str) -> tuple[bool, str]:
     host = host if isinstance(host, str) else host[0]
     port = parsed_url.port or 5432
     try:
-        with _connect(host, port) as connection:
+        with _connect_to_database(host, port) as connection:
             connection.sendall(_SSL_REQUEST)
             answer = connection.recv(1)
     except OSError as error:
@@ -107,7 +107,7 @@ def database_is_silent(url: str) -> tuple[bool, str]:
     )
 
 
-def _connect(host: str, port: int) -> socket.socket:
+def _connect_to_database(host: str, port: int) -> socket.socket:
     if not host.startswith("/"):
         return socket.create_connection((host, port), DATABASE_TIMEOUT_S)
     connection = socket.socket(socket.AF_UNIX)

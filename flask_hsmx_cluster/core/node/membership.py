@@ -43,7 +43,7 @@ class MembershipManager(Manager):
         self.started_at = boot_time_s()
 
     def periodic_jobs(self) -> Periodic:
-        return {"put settings in force": (APPLY_INTERVAL_S, self._retry)}
+        return {"put settings in force": (APPLY_INTERVAL_S, self._retry_start)}
 
     def resume(self) -> None:
         """Identify this machine, start the managers, and take up the stored membership."""
@@ -66,7 +66,7 @@ class MembershipManager(Manager):
         for manager in self._managers:
             manager.start()
 
-    def _retry(self) -> str:
+    def _retry_start(self) -> str:
         """Retry a failed start: network cards and ports may come up later than the agent."""
         self._wake_dormant_jobs()
         cluster = self._cluster

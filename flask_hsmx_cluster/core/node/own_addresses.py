@@ -60,19 +60,19 @@ class KernelAddressSetter:
 
         :raises NetworkError: the kernel did not answer.
         """
-        return {name: _permanent_addresses(port) for name, port in self._ports().items()}
+        return {name: _list_permanent_addresses(port) for name, port in self._read_ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
         """Add an address that survives the removal of others in its subnet (hard case ``expiry``).
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
-        kernel_port = self._port(port)
+        kernel_port = self._find_port(port)
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
         # The kernel cannot hold one IPv6 address with two prefix lengths.
         twins = [
             other
-            for other in _permanent_addresses(kernel_port)
+            for other in _list_permanent_addresses(kernel_port)
             if other.version == 6 and other.ip == address.ip and other != address
         ]
         self._send([_build_message(kernel_port, twin, RTM_DELADDR) for twin in twins], _ALREADY_GONE_ERRORS)
@@ -83,14 +83,14 @@ class KernelAddressSetter:
 
         :raises NetworkError: the kernel refused.
         """
-        kernel_port = self._ports().get(port)
+        kernel_port = self._read_ports().get(port)
         if kernel_port is not None:
             write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
             self._send([_build_message(kernel_port, address, RTM_DELADDR)], _ALREADY_GONE_ERRORS)
 
-    def _port(self, name: str) -> Port:
+    def _find_port(self, name: str) -> Port:
         try:
-            return self._ports()[name]
+            return self._read_ports()[name]
         except KeyError:
             raise NetworkError(
                 Sentence("This gateway has no interface %(name)s.", name=name),
@@ -98,7 +98,7 @@ class KernelAddressSetter:
             ) from None
 
     @staticmethod
-    def _ports() -> dict[str, Port]:
+    def _read_ports() -> dict[str, Port]:
         requests = RequestSocket()
         try:
             return {port.name: port for port in read_ports(requests) if not is_virtual(port)}
@@ -115,7 +115,7 @@ class KernelAddressSetter:
             requests.close()
 
 
-def _permanent_addresses(port: Port) -> tuple[Interface, ...]:
+def _list_permanent_addresses(port: Port) -> tuple[Interface, ...]:
     return tuple(
         entry.interface for entry in port.addresses if entry.valid_s is None and not entry.interface.is_link_local
     )
@@ -185,14 +185,14 @@ class OwnAddresses:
             return
         former = self._wanted_state
         before = self._setter.present()
-        wanted_state = self._next_state(wanted, before)
-        added = self._begin(wanted_state, before)
+        wanted_state = self._build_next_state(wanted, before)
+        added = self._begin_change(wanted_state, before)
         try:
             yield
         except BaseException:
             self._roll_back(former, added, before)
             raise
-        self._finish(wanted_state)
+        self._finish_change(wanted_state)
         self.record(
             "own_addresses",
             "info",
@@ -232,7 +232,7 @@ class OwnAddresses:
         """Return whether the wanted addresses have changed. A first state without ports is no change."""
         return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
 
-    def _next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
+    def _build_next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
         """Return the next state. It remembers each port's earlier addresses."""
         former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
         replaced = {
@@ -243,7 +243,7 @@ class OwnAddresses:
         }
         return WantedAddresses(True, wanted, replaced)
 
-    def _begin(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
+    def _begin_change(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
         """Add the new addresses, or let the host add them. Return those added here."""
         if self._by_host:
             self._save_state(wanted_state)
@@ -251,7 +251,7 @@ class OwnAddresses:
             return []
         added: list[tuple[str, Interface]] = []
         try:
-            for port, address in _addresses_to_add(wanted_state, before):
+            for port, address in _find_addresses_to_add(wanted_state, before):
                 added.append((port, address))
                 self._setter.add(port, address)
         except BaseException:
@@ -274,14 +274,14 @@ class OwnAddresses:
                     with suppress(NetworkError):
                         self._setter.add(port, twin)
 
-    def _finish(self, wanted_state: WantedAddresses) -> None:
+    def _finish_change(self, wanted_state: WantedAddresses) -> None:
         """Save the state and remove the replaced addresses. It is too late for a rollback."""
         if self._by_host:
             return
         self._wanted_state = wanted_state
         try:
             self._save_state(wanted_state)
-            for port, address in _addresses_to_remove(self._wanted_state, self._setter.present()):
+            for port, address in _find_addresses_to_remove(self._wanted_state, self._setter.present()):
                 self._setter.remove(port, address)
         except ClusterError as error:  # the next start derives an unsaved state from the settings
             self._report_failure(error.message)
@@ -289,8 +289,8 @@ class OwnAddresses:
     def _reconcile(self) -> str:
         wanted_state = self._wanted_state
         present = self._setter.present()
-        missing = _addresses_to_add(wanted_state, present)
-        replaced = _addresses_to_remove(wanted_state, present)
+        missing = _find_addresses_to_add(wanted_state, present)
+        replaced = _find_addresses_to_remove(wanted_state, present)
         for port, address in missing:
             self._setter.add(port, address)
         for port, address in replaced:
@@ -327,7 +327,7 @@ class OwnAddresses:
 
     def _wait_for_host(self, wanted_state: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
-        while _addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
+        while _find_addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
             time.sleep(POLL_INTERVAL_S)
 
     def _save_state(self, wanted_state: WantedAddresses) -> None:
@@ -335,7 +335,7 @@ class OwnAddresses:
         self._wanted_state = wanted_state
 
 
-def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+def _find_addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to add. Missing ports are skipped: they may appear later."""
     return [
         (port, address)
@@ -346,7 +346,7 @@ def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list
     ]
 
 
-def _addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+def _find_addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     return [
         (port, address)
         for port, addresses in wanted_state.ports.items()

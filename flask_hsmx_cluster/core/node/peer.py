@@ -23,7 +23,7 @@ from ..rpc.envelope import (
     SealRefused,
     StaleIncarnation,
     open_answer,
-    open_retired,
+    open_with_retired_key,
     seal_request,
 )
 from ..rpc.envelope import Request as SealedRequest
@@ -175,7 +175,7 @@ class PeerRPC:
             except StaleIncarnation as stale:
                 self._incarnations = {target.node_id: stale.incarnation}
             except SealRefused as refused:
-                self._count(refused.refusal)
+                self._count_refusal(refused.refusal)
                 raise PeerUnavailable(
                     Sentence(
                         "The answer did not come from the other gateway (%(refusal)s).", refusal=refused.refusal.value
@@ -203,15 +203,15 @@ class PeerRPC:
         foreign = self._cluster.foreign or self._cluster.replaced
         try:
             receiver = self._receiver_of(self._cluster.node_id)
-            retired = open_retired(data, () if foreign else store.retired_keys())
+            retired = open_with_retired_key(data, () if foreign else store.retired_keys())
             if retired is not None:
-                self._count(SealProblem.RETIRED_KEY)
-                return receiver.seal_answer(retired, json.dumps(_refusal_message(Replaced())).encode())
+                self._count_refusal(SealProblem.RETIRED_KEY)
+                return receiver.seal_answer(retired, json.dumps(_build_error_reply(Replaced())).encode())
             request = receiver.open_request(data, () if foreign else store.keys())
         except SealRefused as refused:
-            if refused.refusal is SealProblem.REPLAY and (answer := self._cached_answer(data, address)):
+            if refused.refusal is SealProblem.REPLAY and (answer := self._find_cached_answer(data, address)):
                 return answer
-            self._count(refused.refusal)
+            self._count_refusal(refused.refusal)
             raise RequestRefused(Sentence("The message is not accepted.")) from None
         if request.stale:
             return receiver.seal_challenge(request)
@@ -220,7 +220,7 @@ class PeerRPC:
         self._answered.append((data, address, answer))
         return answer
 
-    def _cached_answer(self, data: bytes, address: str) -> bytes | None:
+    def _find_cached_answer(self, data: bytes, address: str) -> bytes | None:
         """Return the cached answer to a request that already arrived over another link, so that it runs only once."""
         if not self._cluster.is_peer_address(address, loopback=False):
             return None
@@ -233,18 +233,18 @@ class PeerRPC:
             data = read_json(request.payload)
             verb = data["verb"]
             arguments = data["arguments"]
-            declaration = self.handlers.declaration_of(verb)
+            declaration = self.handlers.get_request_class(verb)
             if not isinstance(arguments, dict):
                 raise TypeError("arguments")
         except (ValueError, KeyError, TypeError, UnknownRequest):
-            return _refusal_message(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
+            return _build_error_reply(RequestRefused(NOT_UNDERSTOOD, Sentence("Upgrade the other gateway.")))
         try:
             if self._is_member(request.sender):
                 if not declaration.admits_strangers:
                     self._require_peer_address(address)
                 self._store_peer_info(request.sender, data)
             elif not declaration.admits_strangers:
-                self._count(SealProblem.STRANGER)
+                self._count_refusal(SealProblem.STRANGER)
                 raise RequestRefused(
                     Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
                 )
@@ -253,10 +253,10 @@ class PeerRPC:
             with user.acting(data.get("user")):
                 return {"ok": True, "result": write(self.handlers.dispatch(checked)) or {}}
         except ClusterError as error:
-            return _refusal_message(error)
+            return _build_error_reply(error)
         except Exception:
             log.exception("Request %s of the other gateway failed", verb)
-            return _refusal_message(
+            return _build_error_reply(
                 RequestRefused(
                     Sentence("The other gateway failed to carry out the request."),
                     Sentence("Check the log on the other gateway: journalctl -u hsmx-cluster-agent"),
@@ -265,7 +265,7 @@ class PeerRPC:
 
     def _require_peer_address(self, address: str) -> None:
         if not self._cluster.is_peer_address(address):
-            self._count(SealProblem.STRANGER)
+            self._count_refusal(SealProblem.STRANGER)
             raise RequestRefused(
                 Sentence("The request came from an address that is not the other gateway's."),
                 Sentence("Ask from one of its link addresses."),
@@ -281,7 +281,7 @@ class PeerRPC:
                 self._receiver = Receiver(node_id)
             return self._receiver
 
-    def _count(self, refusal: SealProblem) -> None:
+    def _count_refusal(self, refusal: SealProblem) -> None:
         if not self.refused[refusal]:
             log.info("Refused a peer message: %s (further ones are only counted)", refusal.value)
         self.refused[refusal] += 1
@@ -293,7 +293,7 @@ class PeerRPC:
 
     def _store_peer_info(self, sender: str, data: Json) -> None:
         """Store the information about itself that the peer sends with each message."""
-        info = peer_facts(data.get("facts"))
+        info = parse_peer_info(data.get("facts"))
         if info is not None and info.node_id == sender and self._is_member(sender):
             self._store.note_peer(info)
 
@@ -308,7 +308,7 @@ def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, P
     }
 
 
-def peer_facts(data: Any) -> PeerInfo | None:
+def parse_peer_info(data: Any) -> PeerInfo | None:
     """Parse the peer's information about itself; None if it is malformed."""
     try:
         return read(PeerInfo, data)
@@ -316,5 +316,5 @@ def peer_facts(data: Any) -> PeerInfo | None:
         return None
 
 
-def _refusal_message(error: ClusterError) -> Json:
+def _build_error_reply(error: ClusterError) -> Json:
     return {"ok": False, "error": error.as_dict()}

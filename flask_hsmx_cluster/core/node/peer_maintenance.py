@@ -16,7 +16,7 @@ from .peer import PeerRPC
 HEARTBEAT_DELAY_S = 3.0
 
 
-class _Period(NamedTuple):
+class _MaintenancePeriod(NamedTuple):
     """The maintenance of one gateway. Times are boot time in s."""
 
     node_id: str
@@ -29,7 +29,7 @@ class PeerMaintenance:
 
     def __init__(self, rpc: PeerRPC) -> None:
         self._rpc = rpc
-        self._period: _Period | None = None
+        self._period: _MaintenancePeriod | None = None
 
     @property
     def is_announced(self) -> bool:
@@ -40,7 +40,7 @@ class PeerMaintenance:
         with suppress(ClusterError):  # the peer is unreachable, or runs an older version
             self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
 
-    def complete(self, peer: PeerStatus | None) -> PeerStatus | None:
+    def amend_peer_status(self, peer: PeerStatus | None) -> PeerStatus | None:
         """Return the ``peer`` part of the status. A silent peer is shown in maintenance if it has announced that."""
         period = self._period
         if period is None:
@@ -57,4 +57,4 @@ class PeerMaintenance:
     @handles(api.AnnounceMaintenance)
     def note_announcement(self, request: api.AnnounceMaintenance) -> None:
         now = boot_time_s()
-        self._period = _Period(request.sender, now, now + request.left_s)
+        self._period = _MaintenancePeriod(request.sender, now, now + request.left_s)

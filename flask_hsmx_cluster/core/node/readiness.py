@@ -37,7 +37,7 @@ MAX_REPORT_AGE_S = 40.0
 ROLES_TIMEOUT_S = 1.0
 
 
-class _Answer(NamedTuple):
+class _PeerReport(NamedTuple):
     """The peer's last proof report. The report is None if the peer's version has no proofs."""
 
     node_id: str
@@ -69,7 +69,7 @@ class ReadinessManager(Manager):
         self._rpc = rpc
         self._managers = managers
         self._wake = wake
-        self._answer: _Answer | None = None
+        self._answer: _PeerReport | None = None
         self._requested_at = float("-inf")
         self._failure = ""  # why the last request has failed
 
@@ -84,9 +84,9 @@ class ReadinessManager(Manager):
         now = boot_time_s()
         evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
         if snapshot["peer"] is not None:
-            evidence += self._own_evidence(now)
-        if _is_heard(snapshot["peer"]):
-            evidence += self._peer_evidence(snapshot["peer"], now)
+            evidence += self._collect_own_evidence(now)
+        if _is_peer_alive(snapshot["peer"]):
+            evidence += self._collect_peer_evidence(snapshot["peer"], now)
         else:
             self._answer = None  # the peer may come back as another machine
         return Readiness(evidence)
@@ -96,7 +96,7 @@ class ReadinessManager(Manager):
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
         max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
-        if _is_heard(snapshot["peer"]) and now - self._requested_at > max_age_s:
+        if _is_peer_alive(snapshot["peer"]) and now - self._requested_at > max_age_s:
             self._requested_at = now
             self._wake(JOB)
         return readiness
@@ -141,7 +141,7 @@ class ReadinessManager(Manager):
     def ask_peer(self) -> str:
         """Fetch the other gateway's proofs."""
         snapshot = self._heartbeat.snapshot()
-        if not _is_heard(snapshot["peer"]):
+        if not _is_peer_alive(snapshot["peer"]):
             self._answer = None
             return "the other gateway is not heard"
         self._requested_at = requested_at = boot_time_s()
@@ -151,7 +151,7 @@ class ReadinessManager(Manager):
             self._failure = error.message
             return error.message
         self._failure = ""
-        self._answer = _Answer(snapshot["peer"]["id"], report, requested_at)
+        self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at)
         if report is None:
             return "the other gateway's version reports no proofs"
         with suppress(StoreError):  # the state disk has its own alarm
@@ -170,20 +170,20 @@ class ReadinessManager(Manager):
         return api.ProofReport(
             role=node["role"],
             term=node["term"],
-            evidence=tuple(self._own_evidence(boot_time_s())),
+            evidence=tuple(self._collect_own_evidence(boot_time_s())),
             takeovers=self._store.takeovers.counts(),
             firmware=self._config.firmware_version,
-            declared=self._declarations(),
+            declared=self._list_declarations(),
         )
 
-    def _own_evidence(self, now: float) -> list[Evidence]:
+    def _collect_own_evidence(self, now: float) -> list[Evidence]:
         name = self._config.node_name
         return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
 
-    def _declarations(self) -> tuple[str, ...]:
+    def _list_declarations(self) -> tuple[str, ...]:
         return tuple(part for manager in self._managers for part in manager.declarations())
 
-    def _peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
+    def _collect_peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
         subject = Sentence("Requests between the gateways")
         answer = self._answer
         if answer is None or not _is_current(answer, peer):
@@ -203,10 +203,10 @@ class ReadinessManager(Manager):
         return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
 
     def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
-        """Yield failed evidence if the passive gateway does not declare a component that the active gateway declares."""
+        """Yield failed evidence if the passive gateway lacks a component that the active gateway declares."""
         if report.firmware != self._config.firmware_version:
             return  # an upgrade may remove a part, and needs a failover
-        parts = {self._heartbeat.role: self._declarations(), report.role: report.declared}
+        parts = {self._heartbeat.role: self._list_declarations(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
@@ -227,11 +227,11 @@ def _build_refusal(readiness: Readiness) -> RequestRefused:
     return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
 
 
-def _is_heard(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
+def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
     return peer is not None and peer["role"] != "unknown"
 
 
-def _is_current(answer: _Answer, peer: PeerStatus) -> bool:
+def _is_current(answer: _PeerReport, peer: PeerStatus) -> bool:
     """Return whether an answer is from this peer in its present role."""
     report = answer.report
     return answer.node_id == peer["id"] and (

@@ -19,7 +19,7 @@ from ..store.store import FILE_NAME
 from . import api
 
 #: Suffixes of SQLite's files.
-COMPANIONS = ("", "-wal", "-shm", "-journal")
+SQLITE_SUFFIXES = ("", "-wal", "-shm", "-journal")
 
 
 class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
@@ -44,7 +44,7 @@ class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
         self._exit_process()
         return {"kept": str(kept)}
 
-    def declaration_of(self, wire_name: str) -> type[ControlRequest[Any]]:
+    def get_request_class(self, wire_name: str) -> type[ControlRequest[Any]]:
         if wire_name != api.RepairStore.wire_name:
             raise self._error
         return api.RepairStore
@@ -58,7 +58,7 @@ def archive_store(state_dir: Path) -> Path:
     names = (state_dir / f"{FILE_NAME}.damaged-{number}" for number in itertools.count(1))
     kept = next(name for name in names if not name.exists())
     try:
-        for companion in COMPANIONS:
+        for companion in SQLITE_SUFFIXES:
             path = state_dir / f"{FILE_NAME}{companion}"
             if path.exists():
                 path.rename(f"{kept}{companion}")

@@ -35,7 +35,7 @@ URGENT_THREADS = 6
 #: Retry delay of a job whose interval cannot be read, for example from a failing disk, s.
 FALLBACK_INTERVAL_S = 5.0
 #: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
-COMMON_TICK_S = 5.0
+TICK_INTERVAL_S = 5.0
 HEARTBEAT = "heartbeat"
 
 
@@ -117,7 +117,7 @@ class Jobs:
                 replace_existing=True,
                 executor="urgent" if urgent else "default",
             )
-            self._arm(state, 0.0)
+            self._schedule_next_run(state, 0.0)
 
     def wake(self, name: str) -> None:
         """Run a periodic job now. If it is running, run it again afterwards."""
@@ -128,14 +128,14 @@ class Jobs:
             if state.next_run is None:
                 state.again = True
             elif state.next_run > boot_time_s():  # otherwise the job is already waiting for a thread
-                self._arm(state, 0.0)
+                self._schedule_next_run(state, 0.0)
 
     def rearm(self) -> None:
         """Re-arm each waiting job for the same boot time, after a step of the wall clock."""
         with self._lock:
             for state in self._states.values():
                 if state.next_run is not None:
-                    self._arm(state, max(0.0, state.next_run - boot_time_s()))
+                    self._schedule_next_run(state, max(0.0, state.next_run - boot_time_s()))
 
     def as_dicts(self) -> list[JobStatus]:
         """Return the jobs as the control verb ``status`` shows them."""
@@ -165,7 +165,7 @@ class Jobs:
         self._scheduler.get_jobs()
         self._scheduler.shutdown(wait=False)
 
-    def _arm(self, state: JobState, delay_s: float) -> None:
+    def _schedule_next_run(self, state: JobState, delay_s: float) -> None:
         if self._stopping:
             return
         state.next_run = boot_time_s() + delay_s
@@ -181,27 +181,27 @@ class Jobs:
         pause_s = FALLBACK_INTERVAL_S
         try:
             state.result = state.work() or "done"
-            pause_s = _interval_of(state)
+            pause_s = _get_interval(state)
             state.trouble.over()
         except Exception as error:
             state.result = f"failed: {cause_of(error)}"
             if not self._stopping:
                 state.trouble.failed(f"Job {state.name} {state.result}", unexpected=not isinstance(error, ClusterError))
             with suppress(Exception):
-                pause_s = _interval_of(state)
+                pause_s = _get_interval(state)
         finally:
             state.took_s = boot_time_s() - state.last_run
             with self._lock:
-                self._arm(state, 0.0 if state.again else _align_to_tick(pause_s, boot_time_s()))
+                self._schedule_next_run(state, 0.0 if state.again else _align_to_tick(pause_s, boot_time_s()))
 
 
 def _align_to_tick(pause_s: float, now: float) -> float:
     """Round a delay so that it ends on the nearest common tick, s."""
-    if pause_s < COMMON_TICK_S or pause_s % COMMON_TICK_S:
+    if pause_s < TICK_INTERVAL_S or pause_s % TICK_INTERVAL_S:
         return pause_s
-    return round((now + pause_s) / COMMON_TICK_S) * COMMON_TICK_S - now
+    return round((now + pause_s) / TICK_INTERVAL_S) * TICK_INTERVAL_S - now
 
 
-def _interval_of(state: JobState) -> float:
+def _get_interval(state: JobState) -> float:
     """Return the current interval of a job, s."""
     return state.period_s() if callable(state.period_s) else state.period_s

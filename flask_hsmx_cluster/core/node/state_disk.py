@@ -44,7 +44,7 @@ class StateDiskManager(Manager):
         store = self._store.path
         self._write_started_at = boot_time_s()
         try:
-            _write_beside(store)
+            _write_test_file(store)
         except OSError as error:
             holds = False
             error.filename = None  # a random file name in the error would make each failure look new
@@ -75,7 +75,7 @@ class StateDiskManager(Manager):
         yield Alarm("state_disk", "critical", text, remedy)
 
 
-def _write_beside(store: Path) -> None:
+def _write_test_file(store: Path) -> None:
     """Write to an unnamed temporary file in the store's directory.
 
     :raises OSError: the write failed, or the store's file is missing (a new mount may hide it).

@@ -16,7 +16,7 @@ from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import no_peer
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
-from ..rpc.dispatch import BoundMethod, handles, marked_methods
+from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
 from ..store.store import NodeStore
 from . import api
 from .active_gateway import ActiveGateway
@@ -65,7 +65,7 @@ class StatusReporter(Manager):
 
     def add_provider(self, part: object) -> None:
         """Register the methods of an object that provide a status section."""
-        for subject, method in marked_methods(part):
+        for subject, method in find_tagged_methods(part):
             if isinstance(subject, Section):
                 self._providers[subject] = method
 
@@ -88,7 +88,7 @@ class StatusReporter(Manager):
             "router_advertisements": snapshot["router_advertisements"],
             "preference": snapshot["preference"],
             "readiness": self._readiness.watch(snapshot).as_dict(),
-            "alarms": self._explain_alarms(snapshot["alarms"] + self._manager_alarms(), snapshot),
+            "alarms": self._explain_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot),
             "jobs": self._job_status(),
             "counters": snapshot["counters"] | refusals,
         }
@@ -106,7 +106,7 @@ class StatusReporter(Manager):
     def get_summary(self) -> Summary:
         """Return what notifications need. It reads no database and copies little."""
         snapshot = self._take_snapshot()
-        alarms = self._explain_alarms(snapshot["alarms"] + self._manager_alarms(), snapshot)
+        alarms = self._explain_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot)
         return {
             "node": snapshot["node"],
             "peer": snapshot["peer"],
@@ -119,7 +119,7 @@ class StatusReporter(Manager):
         snapshot = self._heartbeat.snapshot().copy()
         for manager in self._managers:
             manager.amend_snapshot(snapshot)
-        snapshot["peer"] = self._peer_maintenance.complete(snapshot["peer"])
+        snapshot["peer"] = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         if exclusion := self._membership.exclusion(snapshot["node"]["role"]):
             snapshot["node"] = {
                 **snapshot["node"],
@@ -150,7 +150,7 @@ class StatusReporter(Manager):
         info = self._store.peer()
         return {**peer, "firmware": info.firmware if info else "", "version": info.version if info else ""}
 
-    def _manager_alarms(self) -> list[AlarmStatus]:
+    def _collect_manager_alarms(self) -> list[AlarmStatus]:
         return [alarm for manager in self._managers for alarm in manager.alarm_status()]
 
     def _explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
@@ -159,7 +159,7 @@ class StatusReporter(Manager):
         return alarms
 
     def _log_alarms(self) -> str:
-        alarms = self._heartbeat.alarms() + self._manager_alarms()
+        alarms = self._heartbeat.alarms() + self._collect_manager_alarms()
         may_have_cause = len(alarms) > 1 or (alarms and maintenance_left_s(self._store) > 0)
         # Without alarms to log, take no snapshot: that would wake the heartbeat loop.
         if may_have_cause or self._peer_maintenance.is_announced:

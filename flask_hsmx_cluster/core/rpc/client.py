@@ -99,7 +99,7 @@ class ControlClient:
                 Sentence("The cluster agent is not running on this gateway (%(why)s).", why=cause_of(error)),
                 Sentence("Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`."),
             ) from None
-        return _result(answer)
+        return _parse_result(answer)
 
 
 def _read_line(connection: socket.socket) -> bytes:
@@ -113,7 +113,7 @@ def _read_line(connection: socket.socket) -> bytes:
     return b"".join(chunks)
 
 
-def _result(answer: bytes) -> dict[str, Any]:
+def _parse_result(answer: bytes) -> dict[str, Any]:
     try:
         return result_from_dict(json.loads(answer))
     except ValueError:
@@ -127,7 +127,7 @@ def read_json(data: bytes) -> Any:
     """
     text = data.decode(json.detect_encoding(data))  # Windows writes a byte order mark, and UTF-16
     try:
-        parsed = json.loads(text, parse_constant=_number, parse_float=_number)
+        parsed = json.loads(text, parse_constant=_parse_finite_number, parse_float=_parse_finite_number)
         if "\\u" in text:  # lone surrogates can only arrive as escapes
             json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
@@ -135,7 +135,7 @@ def read_json(data: bytes) -> Any:
     return parsed
 
 
-def _number(text: str) -> float:
+def _parse_finite_number(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
         raise ValueError(f"not a number: {text:.20}")
@@ -163,29 +163,29 @@ def result_from_dict(data: Any) -> dict[str, Any]:
 
 def error_from_dict(error: dict[str, Any]) -> ClusterError:
     """Return the typed error for its dict form (see :meth:`ClusterError.as_dict`)."""
-    message = _words(error.get("message", "refused"))
-    remedy = _words(error.get("remedy", ""))
+    message = _truncate_text(error.get("message", "refused"))
+    remedy = _truncate_text(error.get("remedy", ""))
     if error.get("code") == ChecksFailed.code:
-        return ChecksFailed([_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
+        return ChecksFailed([_parse_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
     if error.get("code") == DataConflict.code:
-        rows = {name: _values(error.get(name)) for name in ("wanted", "present", "base")}
+        rows = {name: _parse_row_values(error.get(name)) for name in ("wanted", "present", "base")}
         kind = str(error.get("kind", ""))
         row_token = str(error.get("seen", ""))
         return DataConflict(message, remedy, kind=kind, seen=row_token, **rows)
     return _ERRORS.get(str(error.get("code")), RequestRefused)(message, remedy)
 
 
-def _finding(data: dict[str, Any]) -> Finding:
+def _parse_finding(data: dict[str, Any]) -> Finding:
     """Return a finding from untrusted data: it may come from the peer."""
-    key, text, remedy, field = (_words(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
+    key, text, remedy, field = (_truncate_text(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
     return Finding(key, text, remedy, field, data.get("blocking") is not False)
 
 
-def _words(value: Any) -> str:
+def _truncate_text(value: Any) -> str:
     return str(value)[:MAX_WORDS]
 
 
-def _values(row: Any) -> dict[str, str | None] | None:
+def _parse_row_values(row: Any) -> dict[str, str | None] | None:
     if not isinstance(row, dict):
         return None
     return {str(name): None if value is None else str(value) for name, value in row.items()}

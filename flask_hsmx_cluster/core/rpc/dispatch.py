@@ -32,7 +32,7 @@ class BoundMethod(NamedTuple):
 
 
 def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
-    """Return a decorator that tags a method with a subject, for :func:`marked_methods` to find."""
+    """Return a decorator that tags a method with a subject, for :func:`find_tagged_methods` to find."""
 
     def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
         setattr(method, _MARKS, (*getattr(method, _MARKS, ()), subject))
@@ -41,7 +41,7 @@ def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_
     return decorate
 
 
-def marked_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
+def find_tagged_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
     """Yield each tagged method of an object, with its subject."""
     for parent in type(owner).__mro__:
         for name, method in vars(parent).items():
@@ -73,12 +73,12 @@ class Dispatcher(Generic[_Channel]):
     def add(self, *owners: object) -> None:
         """Register the methods of these objects that handle a request of this channel."""
         for owner in owners:
-            for declaration, handler in marked_methods(owner):
+            for declaration, handler in find_tagged_methods(owner):
                 if isinstance(declaration, type) and issubclass(declaration, self._channel):
                     self._declarations[declaration.wire_name] = declaration
                     self._handlers[declaration.wire_name] = handler
 
-    def declaration_of(self, wire_name: str) -> type[_Channel]:
+    def get_request_class(self, wire_name: str) -> type[_Channel]:
         """Return the class of a request.
 
         :raises UnknownRequest: nothing handles it.
@@ -92,10 +92,10 @@ class Dispatcher(Generic[_Channel]):
 
         :raises RequestRefused: it is unknown, or its arguments do not fit.
         """
-        return self.declaration_of(wire_name).from_json(arguments)
+        return self.get_request_class(wire_name).from_json(arguments)
 
     def dispatch(self, request: Request[Reply]) -> Reply:
         """Run the handler of a request, and return its reply."""
-        self.declaration_of(request.wire_name)
+        self.get_request_class(request.wire_name)
         reply: Reply = self._handlers[request.wire_name](request)
         return reply

@@ -105,7 +105,7 @@ def open_answer(data: bytes, request: Request) -> bytes:
     :raises StaleIncarnation: repeat the request for the incarnation given.
     :raises SealRefused: it is not an answer to this request by its receiver.
     """
-    kind, key_id, sender, receiver, _, request_id = _header(data)
+    kind, key_id, sender, receiver, _, request_id = _parse_header(data)
     if kind not in (_ANSWER, _CHALLENGE):
         raise SealRefused(SealProblem.MALFORMED)
     if key_id != request.key.key_id:
@@ -122,14 +122,14 @@ def open_answer(data: bytes, request: Request) -> bytes:
     return payload
 
 
-def open_retired(data: bytes, keys: Sequence[Key]) -> Request | None:
+def open_with_retired_key(data: bytes, keys: Sequence[Key]) -> Request | None:
     """Open a request under a retired key; return None for any other key.
 
     Such a request always gets the same reply, so receiver and replay are not checked.
 
     :raises SealRefused: it is malformed, or not authentic.
     """
-    kind, key_id, sender, receiver, incarnation, request_id = _header(data)
+    kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
     key = next((key for key in keys if key.key_id == key_id), None)
     if kind != _REQUEST or key is None:
         return None
@@ -145,9 +145,9 @@ class Receiver:
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
         self._lock = threading.Lock()
-        self._begin()
+        self._begin_incarnation()
 
-    def _begin(self) -> None:
+    def _begin_incarnation(self) -> None:
         self.incarnation = os.urandom(16)
         self._seen: set[bytes] = set()
 
@@ -158,7 +158,7 @@ class Receiver:
 
         :raises SealRefused: it is neither.
         """
-        kind, key_id, sender, receiver, incarnation, request_id = _header(data)
+        kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
         if kind != _REQUEST:
             raise SealRefused(SealProblem.MALFORMED)
         if receiver != self.node_id or sender == self.node_id:
@@ -174,7 +174,7 @@ class Receiver:
                     raise SealRefused(SealProblem.REPLAY)
                 self._seen.add(request_id)
                 if len(self._seen) >= MAX_REMEMBERED:
-                    self._begin()
+                    self._begin_incarnation()
         return Request(sender, receiver, key, incarnation, request_id, payload, stale)
 
     def seal_answer(self, request: Request, payload: bytes) -> bytes:
@@ -198,24 +198,24 @@ def _seal(kind: int, request: Request, sender: str, receiver: str, payload: byte
         request.request_id,
     )
     salt = os.urandom(16)  # two answers to one request share their header
-    return header + salt + _cipher(request.key, header, salt).encrypt(_NONCE, payload, header)
+    return header + salt + _derive_cipher(request.key, header, salt).encrypt(_NONCE, payload, header)
 
 
 def _open(key: Key, data: bytes) -> bytes:
     header = data[: _HEADER.size]
     salt = data[_HEADER.size : _HEADER.size + 16]
     try:
-        return _cipher(key, header, salt).decrypt(_NONCE, data[_HEADER.size + 16 :], header)
+        return _derive_cipher(key, header, salt).decrypt(_NONCE, data[_HEADER.size + 16 :], header)
     except InvalidTag:
         raise SealRefused(SealProblem.BAD_SIGNATURE) from None
 
 
-def _cipher(key: Key, header: bytes, salt: bytes) -> ChaCha20Poly1305:
+def _derive_cipher(key: Key, header: bytes, salt: bytes) -> ChaCha20Poly1305:
     info = b"hsmx-cluster sealed message\0" + header
     return ChaCha20Poly1305(HKDF(SHA256(), 32, salt=salt, info=info).derive(key.secret))
 
 
-def _header(data: bytes) -> tuple[int, int, str, str, bytes, bytes]:
+def _parse_header(data: bytes) -> tuple[int, int, str, str, bytes, bytes]:
     if not _HEADER.size + 16 + _TAG <= len(data) <= MAX_MESSAGE:
         raise SealRefused(SealProblem.MALFORMED)
     magic, version, kind, key_id, sender, receiver, incarnation, request_id = _HEADER.unpack_from(data)

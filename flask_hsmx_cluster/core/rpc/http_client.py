@@ -85,7 +85,7 @@ def post(
     stalled = set() if stalled is None else stalled
     untried = sorted(routes, key=lambda route: route in stalled)
     deadline = time.monotonic() + timeout_s
-    with _Attempts() as attempts:
+    with _RouteAttempts() as attempts:
         while (untried or attempts.waiting) and (left_s := deadline - time.monotonic()) > 0:
             until = deadline - left_s / 2 if repeatable and len(untried) > 1 else deadline
             if untried and not attempts.send(untried.pop(0), port, path, body, until) and repeatable:
@@ -99,10 +99,10 @@ def post(
                 untried.clear()
         if attempts.refusal:
             stalled.update(route for route, _ in attempts.waiting.values())
-        raise attempts.failure()
+        raise attempts.build_error()
 
 
-class _Attempts(ExitStack):
+class _RouteAttempts(ExitStack):
     """The connections of one request over several routes. They are closed at the end.
 
     :ivar waiting: the connections whose answer has not begun, by descriptor.
@@ -126,10 +126,10 @@ class _Attempts(ExitStack):
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             line.bind((route.local, 0))
-            line.settimeout(min(CONNECT_TIMEOUT_S, _left_s(until)))
+            line.settimeout(min(CONNECT_TIMEOUT_S, _get_remaining_s(until)))
             line.connect((route.remote, port))
             self.connected.append(route)
-            line.settimeout(_left_s(until))
+            line.settimeout(_get_remaining_s(until))
             connection.request("POST", path, body, {"Content-Type": _TYPE})
         except (OSError, http.client.HTTPException) as error:
             self._errors[route] = error
@@ -141,28 +141,28 @@ class _Attempts(ExitStack):
 
     def wait(self, until: float, deadline: float) -> tuple[PeerRoute, bytes] | None:
         """Return the first good answer that begins before ``until``, and its route."""
-        while self.waiting and (ready := self._selector.poll(1000 * _left_s(until))):
+        while self.waiting and (ready := self._selector.poll(1000 * _get_remaining_s(until))):
             self._selector.unregister(ready[0][0])
             route, connection = self.waiting.pop(ready[0][0])
             # An answer may stall after it has begun, so leave some time for the next route.
             end = (until + deadline) / 2
             try:
-                connection.sock.settimeout(_left_s(end))
+                connection.sock.settimeout(_get_remaining_s(end))
                 with _cut_off_at(end, connection.sock), connection.getresponse() as response:
-                    return route, _answer(response)
+                    return route, _read_response(response)
             except (OSError, http.client.HTTPException) as error:
                 self._errors[route] = error
             except PeerUnavailable as error:
                 self.refusal = error
         return None
 
-    def failure(self) -> PeerUnavailable:
+    def build_error(self) -> PeerUnavailable:
         """Return the error that explains why no route has answered."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
         why = joined(
             (
-                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
+                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_describe_error(error))
                 for route, error in self._errors.items()
             ),
             "; ",
@@ -176,11 +176,13 @@ class _Attempts(ExitStack):
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
     """Return '' if a TCP connection to the peer's web app can be made, else why not."""
-    connection = http.client.HTTPConnection(route.remote, port, timeout=timeout_s, source_address=_source(route))
+    connection = http.client.HTTPConnection(
+        route.remote, port, timeout=timeout_s, source_address=_get_source_address(route)
+    )
     try:
         connection.connect()
     except OSError as error:
-        return _reason(error)
+        return _describe_error(error)
     finally:
         connection.close()
     return ""
@@ -236,7 +238,7 @@ def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
         raise TimeoutError
 
 
-def _left_s(until: float) -> float:
+def _get_remaining_s(until: float) -> float:
     return max(until - time.monotonic(), 0.05)
 
 
@@ -245,11 +247,11 @@ def _shut_down(connection: socket.socket) -> None:
         connection.shutdown(socket.SHUT_RDWR)
 
 
-def _source(route: PeerRoute) -> tuple[str, int] | None:
+def _get_source_address(route: PeerRoute) -> tuple[str, int] | None:
     return (route.local, 0) if route.local else None
 
 
-def _answer(response: http.client.HTTPResponse) -> bytes:
+def _read_response(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
         raise PeerUnavailable(
             Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
@@ -263,7 +265,7 @@ def _answer(response: http.client.HTTPResponse) -> bytes:
     return body
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return Sentence("no answer in time")
     if isinstance(error, ConnectionRefusedError):

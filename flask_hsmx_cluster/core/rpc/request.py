@@ -34,7 +34,7 @@ from ...errors import RequestRefused
 from .. import values
 from ..i18n.sentence import Sentence
 from ..values import Json
-from .schema import Schema, argument_schema
+from .schema import Schema, build_argument_schema
 
 Reply = TypeVar("Reply")
 _PYTHON_TYPES = {"string": str, "integer": int, "number": float, "boolean": bool, "array": list}
@@ -51,7 +51,7 @@ class Argument:
     @property
     def schema(self) -> Schema:
         """The JSON Schema, with bounds and default."""
-        return argument_schema(self.hint, self.default)
+        return build_argument_schema(self.hint, self.default)
 
     @property
     def kind(self) -> type:
@@ -245,7 +245,7 @@ class _LazyArguments(Mapping[str, Argument]):
         return len(arguments_of(self._declaration))
 
 
-def _summary_of(declaration: type) -> str:
+def _read_summary(declaration: type) -> str:
     return (declaration.__doc__ or "").partition("\n")[0].removesuffix(".")
 
 
@@ -275,7 +275,7 @@ class ControlRequest(Request[Reply]):
             changes,
             timeout_s=timeout_s,
             rest=rest,
-            summary=_summary_of(cls),
+            summary=_read_summary(cls),
             arguments=_LazyArguments(cls),
             query=_LazyArguments(query) if query else None,
             own_view=own_view,
@@ -305,7 +305,7 @@ class WebRequest(Request[Reply]):
             name,
             changes,
             rest=rest,
-            summary=_summary_of(cls),
+            summary=_read_summary(cls),
             arguments=_LazyArguments(cls),
             own_view=True,
             reply=cls.reply_type(),

@@ -51,19 +51,19 @@ class Components:
         if origin in (dict, Mapping):
             return {"type": "object", "additionalProperties": self.schema_of(parameters[1])}
         if is_typeddict(hint) or is_dataclass(hint):
-            return self._reference_to(hint)
+            return self._build_reference(hint)
         raise TypeError(f"{hint!r} has no JSON form")
 
-    def _reference_to(self, record: Any) -> Schema:
+    def _build_reference(self, record: Any) -> Schema:
         name = vars(record).get("schema_name")
         if name is None:
-            return self._record(record)
+            return self._build_record_schema(record)
         if name not in self.schemas:
-            self.schemas[name] = self._record(record)
+            self.schemas[name] = self._build_record_schema(record)
         return {"$ref": f"#/components/schemas/{name}"}
 
-    def _record(self, record: type) -> Schema:
-        hints, required = values.fields_of(record)
+    def _build_record_schema(self, record: type) -> Schema:
+        hints, required = values.get_fields(record)
         return {
             "type": "object",
             "properties": {name: self.schema_of(hint) for name, hint in hints.items()},
@@ -83,7 +83,7 @@ def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
     return schema | keywords
 
 
-def argument_schema(hint: object, default: object) -> Schema:
+def build_argument_schema(hint: object, default: object) -> Schema:
     """Return the JSON Schema of an argument. It excludes null, because None only means an omitted argument."""
     schema = Components().schema_of(hint)
     choices = [choice for choice in schema.get("anyOf", ()) if choice != {"type": "null"}]

@@ -72,7 +72,7 @@ class StoreWriter:
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
         """Queue an event for the event log."""
-        event_log.event(kind, severity, text, evidence)
+        event_log.log_event(kind, severity, text, evidence)
         if kind in self._callbacks:
             self.do(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
         self.do(lambda: self.store.store_event(kind, severity, text, list(evidence)))

@@ -15,7 +15,7 @@ from sqlalchemy.orm import Session, class_mapper
 from ... import models as m
 from ..health.events import EventJson
 from ..i18n.sentence import keys_in, restored
-from ..logs import plain_event
+from ..logs import sanitise_event
 from ..rpc.user import cleaned
 from ..settings.model import Settings
 from ..settings.revisions import Revision
@@ -49,7 +49,7 @@ def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
     return items
 
 
-def revision_row(revision: Revision) -> m.SettingsRevision:
+def revision_to_row(revision: Revision) -> m.SettingsRevision:
     """Return the rows of a revision. The tables are flatter than the dict form, and omit no default."""
     data: Json = dict(revision.to_dict())
     data |= data.pop("settings")
@@ -91,17 +91,17 @@ def insert_optional(session: Session, table: Table, **values: Any) -> None:
     session.execute(insert(table).prefix_with("OR IGNORE").values(**values))
 
 
-def optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
+def read_optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
     """Return rows of an optional table."""
-    return session.execute(select(table).where(*where)).all() if exists(session, table) else ()
+    return session.execute(select(table).where(*where)).all() if table_exists(session, table) else ()
 
 
-def exists(session: Session, table: Table) -> bool:
+def table_exists(session: Session, table: Table) -> bool:
     """Return whether an optional table exists."""
     return inspect(session.connection()).has_table(table.name)
 
 
-def store_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
+def store_event_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
     """Store the keys and values of an event's sentences, and its user."""
     if keys := keys_in(texts):
         insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
@@ -109,7 +109,7 @@ def store_details(session: Session, event: int, texts: Sequence[str], user: str)
         insert_optional(session, m.EVENT_USERS, event=event, user=user)
 
 
-def events_from(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
+def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
     """Return events, given newest first, as the verb ``events`` shows them."""
     events: dict[int, EventJson] = {
         row.id: {
@@ -125,10 +125,10 @@ def events_from(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
         for row in rows
     }
     span = min(events, default=0), max(events, default=0)
-    for event, keys in optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
+    for event, keys in read_optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
         with suppress(KeyError, TypeError, ValueError):  # the English text is enough
             events[event] = restored(events[event], json.loads(keys))
-    for event, name in optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
+    for event, name in read_optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
         if event in events:
             events[event]["user"] = cleaned(name)
-    return [plain_event(event) for event in events.values()]
+    return [sanitise_event(event) for event in events.values()]

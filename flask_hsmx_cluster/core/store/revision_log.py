@@ -12,7 +12,7 @@ from ... import models as m
 from ..i18n.sentence import Sentence
 from ..rpc import user
 from ..settings.revisions import Revision
-from .records import exists, insert_optional, optional_rows, revision_from_row
+from .records import insert_optional, read_optional_rows, revision_from_row, table_exists
 from .sqlite import StoreFile, damaged
 
 
@@ -63,7 +63,7 @@ class RevisionLog:
         """Return who made a revision, as far as that is known."""
 
         def read(session: Session) -> Origin:
-            rows = optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
+            rows = read_optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
             return Origin(user.cleaned(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
 
         return self._file.cached(f"origin {digest}", read)
@@ -85,7 +85,7 @@ class RevisionLog:
     def trials(self) -> list[str]:
         """Return the revisions that were saved on trial (reverted unless confirmed), each as JSON."""
         with self._file.session() as session:
-            return [row.trial for row in optional_rows(session, m.SETTINGS_TRIAL)]
+            return [row.trial for row in read_optional_rows(session, m.SETTINGS_TRIAL)]
 
     def set_trials(self, trials: Sequence[str]) -> None:
         """Replace the list of revisions that were saved on trial."""
@@ -96,5 +96,5 @@ class RevisionLog:
 
     @staticmethod
     def forget_trials(session: Session) -> None:
-        if exists(session, m.SETTINGS_TRIAL):
+        if table_exists(session, m.SETTINGS_TRIAL):
             session.execute(delete(m.SETTINGS_TRIAL))

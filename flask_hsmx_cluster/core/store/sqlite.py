@@ -62,7 +62,7 @@ class StoreFile:
         self.lock = threading.RLock()
         self.cache: dict[str, Any] = {}
         self._create_file()
-        self._engine = _engine(path)
+        self._engine = _create_engine(path)
         try:
             self._prepare_schema()
         except BaseException:
@@ -94,7 +94,7 @@ class StoreFile:
             ) from None
 
     def _prepare_schema(self) -> None:
-        with self._errors(), self._engine.begin() as connection:
+        with self._translate_errors(), self._engine.begin() as connection:
             stored_version = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
             if stored_version > m.SCHEMA_VERSION:
                 raise StoreDamaged(
@@ -131,22 +131,22 @@ class StoreFile:
         """
         with self.session() as session:
             for table in m.Base.metadata.sorted_tables:
-                wrong = or_(*(func.typeof(column).not_in(_storage(column)) for column in table.columns))
+                wrong = or_(*(func.typeof(column).not_in(_get_storage_classes(column)) for column in table.columns))
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
                     raise damaged(
                         self.path, Sentence("the table %(name)s has a value of the wrong type", name=table.name)
                     )
 
-    def empty_wal(self) -> None:
+    def truncate_wal(self) -> None:
         """Remove the former versions of all pages: they hold deleted keys and passwords."""
         try:
-            with self.lock, self._errors(), self._engine.connect() as connection:
+            with self.lock, self._translate_errors(), self._engine.connect() as connection:
                 connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").all()
         except StoreError as error:
             log.warning("Deleted keys stay on the disk until the agent starts again: %s", error.message)
 
     @contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except OperationalError as error:
@@ -166,7 +166,7 @@ class StoreFile:
     @contextmanager
     def session(self) -> Iterator[Session]:
         """Open a transaction that is on disk when the block ends, or is rolled back."""
-        with self.lock, self._errors(), Session(self._engine) as session, session.begin():
+        with self.lock, self._translate_errors(), Session(self._engine) as session, session.begin():
             yield session
 
     @contextmanager
@@ -189,7 +189,7 @@ class StoreFile:
             return value
 
 
-def _engine(path: Path) -> Engine:
+def _create_engine(path: Path) -> Engine:
     engine = create_engine(
         f"sqlite:///{path}",
         poolclass=StaticPool,
@@ -198,7 +198,7 @@ def _engine(path: Path) -> Engine:
     )
 
     @event.listens_for(engine, "connect")
-    def _configure(connection: Any, _record: object) -> None:
+    def _configure_connection(connection: Any, _record: object) -> None:
         # Exclusive locking: no other process opens the store, and a full disk needs no room for a shared-memory file.
         # secure_delete: keys of a cluster that was left must not linger in free pages
         for pragma in (
@@ -213,7 +213,7 @@ def _engine(path: Path) -> Engine:
     return engine
 
 
-def _storage(column: Column[Any]) -> tuple[str, ...]:
+def _get_storage_classes(column: Column[Any]) -> tuple[str, ...]:
     """Return the SQLite storage classes that are valid for a column."""
     return (*_STORAGE[column.type.python_type], *(["null"] if column.nullable else []))
 

@@ -29,7 +29,7 @@ from ..settings.keys import Key
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
 from .attribution import Attribution
-from .records import events_from, revision_from_row, revision_row, store_details
+from .records import events_from_rows, revision_from_row, revision_to_row, store_event_details
 from .revision_log import RevisionLog
 from .sqlite import StoreError, StoreFile, damaged
 from .takeovers import TakeoverCounts
@@ -157,7 +157,7 @@ class NodeStore:
             except RevisionRefused:
                 raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
         elif not self.keys():  # the agent may have been killed as it left its cluster
-            self.file.empty_wal()
+            self.file.truncate_wal()
 
     # -- identity ---------------------------------------------------------------------------------------------
 
@@ -176,7 +176,7 @@ class NodeStore:
             if identity is None:
                 self._create_identity(session, machine, macs)
                 return True
-            if identity.machine_digest != _machine_digest(machine):
+            if identity.machine_digest != _hash_machine_id(machine):
                 return False
             known = set(session.scalars(select(m.IdentityMac.mac)))
             if known and macs and not known & {mac.lower() for mac in macs.values()}:
@@ -198,7 +198,7 @@ class NodeStore:
 
     @staticmethod
     def _create_identity(session: Session, machine: str, macs: Mapping[str, str]) -> None:
-        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_machine_digest(machine)))
+        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_hash_machine_id(machine)))
         NodeStore._remember_macs(session, macs, MAX_MACS)
 
     @staticmethod
@@ -287,7 +287,7 @@ class NodeStore:
             revision_state.there,
         ):
             if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
-                row = revision_row(revision)
+                row = revision_to_row(revision)
                 try:
                     intact = revision_from_row(row).digest == revision.digest
                 except ValueError:
@@ -333,7 +333,7 @@ class NodeStore:
             self.revisions.forget_trials(session)
             self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
-        self.file.empty_wal()
+        self.file.truncate_wal()
 
     def joining(self) -> tuple[Revision, str, int] | None:
         """Return the revision of an unfinished join, with the peer's address and port."""
@@ -343,7 +343,7 @@ class NodeStore:
             head = session.get(m.RevisionHead, 1)
             if row is None or head is None or head.prepared is None:
                 return None
-            return self.revisions.read(session, head.prepared), row.address, self._http_port(row)
+            return self.revisions.read(session, head.prepared), row.address, self._read_http_port(row)
 
         return self.file.cached("joining", read)
 
@@ -359,7 +359,7 @@ class NodeStore:
         """Store the agreed join, before the commit is sent to the peer."""
         self.forget_cluster()
         with self.file.invalidating_session() as session:
-            session.add(revision_row(revision))
+            session.add(revision_to_row(revision))
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
             session.add(m.Joining(id=1, address=address, http_port=http_port))
@@ -382,7 +382,7 @@ class NodeStore:
         row = session.get(m.Peer, 1)
         if row is None:
             return None
-        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
+        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._read_http_port(row))
 
     def set_peer(self, peer: PeerInfo | None) -> None:
         """Store the peer's information if it has changed."""
@@ -424,7 +424,7 @@ class NodeStore:
             session.execute(delete(m.PeerMac))
             session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
 
-    def _http_port(self, row: m.Peer | m.Joining) -> int:
+    def _read_http_port(self, row: m.Peer | m.Joining) -> int:
         if not 0 < row.http_port < 65536:
             raise damaged(self.path, Sentence("the other gateway's TCP port is invalid"))
         return row.http_port
@@ -503,7 +503,7 @@ class NodeStore:
 
     def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
         """Write an event to the log, and store it."""
-        event_log.event(kind, severity, text, evidence)
+        event_log.log_event(kind, severity, text, evidence)
         self.store_event(kind, severity, text, evidence)
 
     def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str]) -> None:
@@ -522,7 +522,7 @@ class NodeStore:
             with self.file.session() as session:
                 session.add(row)
                 session.flush()
-                store_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
+                store_event_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
                 session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
             self.recorded += 1
         except StoreError as error:
@@ -536,8 +536,8 @@ class NodeStore:
         if before is not None:
             query = query.where(m.Event.id < before)
         with self.file.session() as session:
-            return events_from(session, session.scalars(query).all())
+            return events_from_rows(session, session.scalars(query).all())
 
 
-def _machine_digest(machine: str) -> str:
+def _hash_machine_id(machine: str) -> str:
     return hashlib.sha256(b"hsmx-cluster machine\0" + machine.encode()).hexdigest() if machine else ""

@@ -10,7 +10,7 @@ from sqlalchemy.orm import Session
 
 from ... import models as m
 from ..health.status import MAX_GATEWAYS
-from .records import exists, optional_rows
+from .records import read_optional_rows, table_exists
 
 
 class TakeoverCounts:
@@ -28,7 +28,7 @@ class TakeoverCounts:
         if self._counts is None:
             with self._session() as session:
                 self._counts = {
-                    node: count for node, count in optional_rows(session, m.TAKEOVERS) if type(count) is int
+                    node: count for node, count in read_optional_rows(session, m.TAKEOVERS) if type(count) is int
                 }
         return self._counts
 
@@ -50,6 +50,6 @@ class TakeoverCounts:
 
     def forget(self, session: Session) -> None:
         """Reset the counts when the gateway leaves its cluster."""
-        if exists(session, m.TAKEOVERS):
+        if table_exists(session, m.TAKEOVERS):
             session.execute(delete(m.TAKEOVERS))
         self._counts = {}

@@ -15,18 +15,18 @@ from ...machines import Machines
 from .client import LiveClient, Outage
 
 #: Polling interval of the gateways' status, s.
-POLL_S = 0.25
+POLL_INTERVAL_S = 0.25
 #: An outage is attributed to an action for this long, s.
-BLAME_S = 30.0
+MAX_ACTION_AGE_S = 30.0
 #: A gap up to this length comes from the ping interval and is no outage, s.
-RHYTHM_S = 0.015
+MAX_NORMAL_GAP_S = 0.015
 MAX_LOG = 60
 
 Agent = Literal["running", "frozen", "dead"]
 
 
 @dataclass
-class Entry:
+class LogEntry:
     """A line of the log.
 
     :param outage: the silence that followed; None for what is not expected to cause one.
@@ -55,7 +55,7 @@ class Bench:
         self._frozen: set[str] = set()
         self._pulled: set[tuple[str, str]] = set()
         self._status: dict[str, dict[str, Any] | None] = dict.fromkeys(self._gateways)
-        self._log: deque[Entry] = deque(maxlen=MAX_LOG)
+        self._log: deque[LogEntry] = deque(maxlen=MAX_LOG)
         self._busy = threading.Lock()
         self._log_lock = threading.Lock()
         self._stop = threading.Event()
@@ -109,23 +109,23 @@ class Bench:
             try:
                 perform(gateway, cable)
             except (LabError, ClusterError) as error:
-                self._note(str(error), "problem")
+                self._add_log_entry(str(error), "problem")
                 raise Refused(str(error)) from None
 
     def _pull(self, gateway: Gateway, cable: str) -> None:
         if not cable or (gateway.name, cable) in self._pulled:
             raise Refused("That cable is pulled already.")
-        self._blame(f"{_cable(gateway, cable)} pulled")
+        self._log_and_measure_outage(f"{_cable(gateway, cable)} pulled")
         self.lab.faults.pull(gateway, cable)
         self._pulled.add((gateway.name, cable))
 
     def _plug(self, gateway: Gateway, cable: str) -> None:
-        self._blame(f"{_cable(gateway, cable)} plugged in")
+        self._log_and_measure_outage(f"{_cable(gateway, cable)} plugged in")
         self.lab.faults.plug(gateway, cable)
         self._pulled.discard((gateway.name, cable))
 
     def _power_off(self, gateway: Gateway, _cable: str) -> None:
-        self._blame(f"{_title(gateway)} powered off")
+        self._log_and_measure_outage(f"{_title(gateway)} powered off")
         self._off.add(gateway.name)
         self._frozen.discard(gateway.name)
         self.lab.faults.power_off(gateway)
@@ -133,44 +133,44 @@ class Bench:
     def _power_on(self, gateway: Gateway, _cable: str) -> None:
         if gateway.name not in self._off:
             raise Refused(f"{_title(gateway)} is on already.")
-        self._blame(f"{_title(gateway)} powered on")
+        self._log_and_measure_outage(f"{_title(gateway)} powered on")
         self.machines.power_on(gateway)
         self._off.discard(gateway.name)
 
     def _reboot(self, gateway: Gateway, _cable: str) -> None:
-        self._blame(f"{_title(gateway)} rebooted")
+        self._log_and_measure_outage(f"{_title(gateway)} rebooted")
         self._frozen.discard(gateway.name)
         self.machines.reboot(gateway)
 
     def _freeze(self, gateway: Gateway, _cable: str) -> None:
-        self._blame(f"Agent of {_title(gateway)} frozen")
+        self._log_and_measure_outage(f"Agent of {_title(gateway)} frozen")
         self.lab.faults.freeze_agent(gateway)
         self._frozen.add(gateway.name)
 
     def _thaw(self, gateway: Gateway, _cable: str) -> None:
-        self._blame(f"Agent of {_title(gateway)} thawed")
+        self._log_and_measure_outage(f"Agent of {_title(gateway)} thawed")
         self.lab.faults.thaw_agent(gateway)
         self._frozen.discard(gateway.name)
 
     def _kill(self, gateway: Gateway, _cable: str) -> None:
-        self._blame(f"Agent of {_title(gateway)} killed (kill -9)")
+        self._log_and_measure_outage(f"Agent of {_title(gateway)} killed (kill -9)")
         self.lab.faults.kill_agent(gateway)
         self._frozen.discard(gateway.name)
 
     def _start(self, gateway: Gateway, _cable: str) -> None:
-        if self._agent(gateway) != "dead":
+        if self._describe_agent(gateway) != "dead":
             raise Refused("The agent is running already.")
-        self._blame(f"Agent of {_title(gateway)} started")
+        self._log_and_measure_outage(f"Agent of {_title(gateway)} started")
         gateway.start_agent()
 
     def _failover(self, gateway: Gateway, _cable: str) -> None:
         if gateway.name in self._frozen:
             raise Refused("A frozen agent cannot be asked for anything.")
-        self._blame("Failover requested")
+        self._log_and_measure_outage("Failover requested")
         gateway.call("failover")
 
     def _mend(self) -> None:
-        self._blame("Everything repaired")
+        self._log_and_measure_outage("Everything repaired")
         for name, cable in sorted(self._pulled):
             self.lab.faults.plug(self._gateways[name], cable)
         self._pulled.clear()
@@ -179,13 +179,13 @@ class Bench:
                 self.machines.power_on(gateway)
             elif name in self._frozen:
                 self.lab.faults.thaw_agent(gateway)
-            elif self._agent(gateway) == "dead":
+            elif self._describe_agent(gateway) == "dead":
                 gateway.start_agent()
         self._off.clear()
         self._frozen.clear()
 
     def _form(self) -> None:
-        if self.forming or self._formed():
+        if self.forming or self._is_formed():
             raise Refused("The two gateways are a cluster already, or about to be one.")
         if self._off or self._frozen or self._pulled:
             raise Refused("Repair everything first: forming needs both gateways and all cables.")
@@ -196,9 +196,9 @@ class Bench:
                 # A pair has two virtual IPs at most.
                 form(self.lab, ipv6=not self.lab.wan, uplink=self.machines.internet is not None)
             except (LabError, ClusterError, OSError) as error:
-                self._note(f"Forming failed: {str(error).splitlines()[0]}", "problem")
+                self._add_log_entry(f"Forming failed: {str(error).splitlines()[0]}", "problem")
             else:
-                self._note("Formed a cluster: A created it, B joined with the pairing code")
+                self._add_log_entry("Formed a cluster: A created it, B joined with the pairing code")
             finally:
                 self.forming = False
 
@@ -207,14 +207,14 @@ class Bench:
     def _check_in(self) -> None:
         """Start the simulated guest as soon as the cluster is formed."""
         while self.forming or not all(status and status["readiness"]["ready"] for status in self._status.values()):
-            if self._stop.wait(POLL_S):
+            if self._stop.wait(POLL_INTERVAL_S):
                 return
         try:
             guest = self.machines.check_in()
         except (LabError, ClusterError) as error:
-            self._note(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
+            self._add_log_entry(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
         else:
-            self._note(f"The pair got its uplink, and a guest logged in with voucher {guest.voucher}")
+            self._add_log_entry(f"The pair got its uplink, and a guest logged in with voucher {guest.voucher}")
 
     # Status for the page
 
@@ -223,16 +223,16 @@ class Bench:
         client = self.client.snapshot()
         now = time.monotonic()
         return {
-            "formed": self._formed(),
+            "formed": self._is_formed(),
             "forming": self.forming,
-            "gateways": {name: self._gateway(gateway) for name, gateway in self._gateways.items()},
+            "gateways": {name: self._describe_gateway(gateway) for name, gateway in self._gateways.items()},
             "pulled": [f"{cable}-{name}" for name, cable in sorted(self._pulled)],
             "client": client,
-            "guest": self._guest(),
-            "log": [self._line(entry, now) for entry in self._entries()],
+            "guest": self._describe_guest(),
+            "log": [self._format_log_entry(entry, now) for entry in self._list_log_entries()],
         }
 
-    def _guest(self) -> dict[str, int] | None:
+    def _describe_guest(self) -> dict[str, int] | None:
         if (guest := self.machines.guest) is None:
             return None
         records = guest.records()
@@ -244,12 +244,12 @@ class Bench:
             "seconds": records[-1].seconds if records else 0,
         }
 
-    def _gateway(self, gateway: Gateway) -> dict[str, Any]:
+    def _describe_gateway(self, gateway: Gateway) -> dict[str, Any]:
         name = gateway.name
         status = self._status[name] or {}
         node = status.get("node", {})
         off = name in self._off
-        agent = self._agent(gateway)
+        agent = self._describe_agent(gateway)
         return {
             "power": not off,
             "agent": agent,
@@ -261,32 +261,34 @@ class Bench:
             "holds": not off and self.client.holds(gateway.namespace.name, self.lab.virtual_ip),
         }
 
-    def _agent(self, gateway: Gateway) -> Agent:
+    def _describe_agent(self, gateway: Gateway) -> Agent:
         if gateway.agent is None or gateway.agent.poll() is not None:
             return "dead"
         return "frozen" if gateway.name in self._frozen else "running"
 
-    def _formed(self) -> bool:
+    def _is_formed(self) -> bool:
         return any(status and status.get("cluster") and status.get("peer") for status in self._status.values())
 
-    def _entries(self) -> list[Entry]:
+    def _list_log_entries(self) -> list[LogEntry]:
         with self._log_lock:
             own = [entry for entry in self._log if entry.outage]
             outages = [entry.outage for entry in own]
             entries = list(self._log)
-        for silence in self.client.silences(time.monotonic() - 600):
+        for silence in self.client.list_reply_gaps(time.monotonic() - 600):
             # A gap that followed an action is shown in that action's entry.
-            if not any(each and each.at - 0.5 <= silence.at <= (each.until or each.at + BLAME_S) for each in outages):
-                entries.append(Entry(silence.at, "The client had no answer", "silence", silence))
+            if not any(
+                each and each.at - 0.5 <= silence.at <= (each.until or each.at + MAX_ACTION_AGE_S) for each in outages
+            ):
+                entries.append(LogEntry(silence.at, "The client had no answer", "silence", silence))
         return sorted(entries, key=lambda entry: -entry.at)[:14]
 
     @staticmethod
-    def _line(entry: Entry, now: float) -> dict[str, Any]:
+    def _format_log_entry(entry: LogEntry, now: float) -> dict[str, Any]:
         outage_ms = None
         if entry.outage is not None:
-            if entry.outage.until is None and now > entry.outage.at + BLAME_S:
+            if entry.outage.until is None and now > entry.outage.at + MAX_ACTION_AGE_S:
                 entry.outage.until = now
-            outage_ms = round(entry.outage.longest_s * 1000) if entry.outage.longest_s > RHYTHM_S else 0
+            outage_ms = round(entry.outage.longest_s * 1000) if entry.outage.longest_s > MAX_NORMAL_GAP_S else 0
         return {
             "ago_s": round(now - entry.at),
             "at": round(entry.at, 2),
@@ -295,18 +297,18 @@ class Bench:
             "outage_ms": outage_ms,
         }
 
-    def _blame(self, text: str) -> None:
+    def _log_and_measure_outage(self, text: str) -> None:
         """Log an action, and measure the outage that it causes."""
         with self._log_lock:
-            self._log.append(Entry(time.monotonic(), text, outage=self.client.watch()))
+            self._log.append(LogEntry(time.monotonic(), text, outage=self.client.watch()))
 
-    def _note(self, text: str, kind: str = "role") -> None:
+    def _add_log_entry(self, text: str, kind: str = "role") -> None:
         with self._log_lock:
-            self._log.append(Entry(time.monotonic(), text, kind))
+            self._log.append(LogEntry(time.monotonic(), text, kind))
 
     def _poll(self, gateway: Gateway) -> None:
-        while not self._stop.wait(POLL_S):
-            if gateway.name in self._off or self._agent(gateway) != "running":
+        while not self._stop.wait(POLL_INTERVAL_S):
+            if gateway.name in self._off or self._describe_agent(gateway) != "running":
                 self._status[gateway.name] = None
                 continue
             try:
@@ -319,7 +321,7 @@ class Bench:
             role = status["node"]["role"]
             why = status["node"]["why"]
             if before and before["node"]["role"] != role:
-                self._note(f"{_title(gateway)} is now {role}" + (f": {why}" if why else ""))
+                self._add_log_entry(f"{_title(gateway)} is now {role}" + (f": {why}" if why else ""))
 
 
 def _title(gateway: Gateway) -> str:

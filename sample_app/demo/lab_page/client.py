@@ -17,12 +17,12 @@ from ...lab import Lab
 #: Interval between the client's pings, s.
 ASK_INTERVAL_S = 0.005
 #: A column of the chart lasts this long, s, and the chart has this many.
-COLUMN_S = 0.05
+COLUMN_INTERVAL_S = 0.05
 COLUMNS = 600
 #: The probe reports with this delay at most; younger columns are not drawn, s.
-LATE_S = 0.15
+MAX_PROBE_DELAY_S = 0.15
 #: A gap of at least this length gets its own log entry, s.
-NOTABLE_S = 0.06
+MIN_LOGGED_GAP_S = 0.06
 
 _REPOSITORY = Path(__file__).resolve().parents[3]
 
@@ -54,8 +54,8 @@ class LiveClient:
         self._first_answer: float | None = None
         names = [gateway.namespace.name for gateway in lab.gateways]
         self._probes = [
-            self._follow(self._answer, "ping", lab.client.name, lab.virtual_ip, str(ASK_INTERVAL_S)),
-            self._follow(self._address, "addresses", *names),
+            self._follow_probe(self._record_reply, "ping", lab.client.name, lab.virtual_ip, str(ASK_INTERVAL_S)),
+            self._follow_probe(self._record_address_event, "addresses", *names),
         ]
 
     def close(self) -> None:
@@ -79,7 +79,7 @@ class LiveClient:
         """Tell whether a kernel has an address."""
         return address in self._held[namespace]
 
-    def silences(self, since: float) -> list[Outage]:
+    def list_reply_gaps(self, since: float) -> list[Outage]:
         """Return the significant gaps in replies that ended after a time."""
         with self._lock:
             return [silence for silence in self._silences if silence.until and silence.until > since]
@@ -90,33 +90,33 @@ class LiveClient:
         0 to 9 stand for none to all answered, a dash for the time before the first answer ever.
         """
         now = time.monotonic()
-        newest = int((now - LATE_S) / COLUMN_S)
-        most = COLUMN_S / ASK_INTERVAL_S
+        newest = int((now - MAX_PROBE_DELAY_S) / COLUMN_INTERVAL_S)
+        most = COLUMN_INTERVAL_S / ASK_INTERVAL_S
         with self._lock:
-            started = int((self._first_answer or now) / COLUMN_S)
+            started = int((self._first_answer or now) / COLUMN_INTERVAL_S)
             columns = "".join(
                 "-" if column < started else str(min(9, round(9 * self._counts[column] / most)))
                 for column in range(newest - COLUMNS + 1, newest + 1)
             )
-            silent_s = now - LATE_S - (self._last_answer or now)
-            if silent_s > NOTABLE_S:
-                self._stretch(now - LATE_S)
+            silent_s = now - MAX_PROBE_DELAY_S - (self._last_answer or now)
+            if silent_s > MIN_LOGGED_GAP_S:
+                self._extend_outage(now - MAX_PROBE_DELAY_S)
         return {
             "columns": columns,
             "newest": newest,
-            "column_ms": COLUMN_S * 1000,
+            "column_ms": COLUMN_INTERVAL_S * 1000,
             "ever": self._last_answer is not None,
-            "silent_ms": max(0, round(silent_s * 1000)) if silent_s > NOTABLE_S else 0,
+            "silent_ms": max(0, round(silent_s * 1000)) if silent_s > MIN_LOGGED_GAP_S else 0,
         }
 
-    def _stretch(self, now: float) -> None:
+    def _extend_outage(self, now: float) -> None:
         """Extend the measured outage by a gap that is still going on."""
         assert self._last_answer is not None
         for outage in self._watched:
             if outage.until is None:
                 outage.longest_s = max(outage.longest_s, now - self._last_answer)
 
-    def _answer(self, record: list[Any]) -> None:
+    def _record_reply(self, record: list[Any]) -> None:
         at = float(record[2])
         with self._lock:
             if self._last_answer is not None:
@@ -124,22 +124,22 @@ class LiveClient:
                 for outage in self._watched:
                     if outage.until is None and at > outage.at:
                         outage.longest_s = max(outage.longest_s, gap)
-                if gap > NOTABLE_S:
+                if gap > MIN_LOGGED_GAP_S:
                     self._silences.append(Outage(self._last_answer, gap, at))
             self._first_answer = self._first_answer or at
             self._last_answer = at
-            column = int(at / COLUMN_S)
+            column = int(at / COLUMN_INTERVAL_S)
             self._counts[column] += 1
             if len(self._counts) > 2 * COLUMNS:
                 for old in [each for each in self._counts if each < column - COLUMNS - 20]:
                     del self._counts[old]
 
-    def _address(self, record: list[Any]) -> None:
+    def _record_address_event(self, record: list[Any]) -> None:
         name, _at, present, address = record
         intervals = self._held[name]
         (intervals.add if present else intervals.discard)(address)
 
-    def _follow(self, take: Any, *arguments: str) -> tuple[subprocess.Popen[bytes], threading.Thread]:
+    def _follow_probe(self, take: Any, *arguments: str) -> tuple[subprocess.Popen[bytes], threading.Thread]:
         process = subprocess.Popen(
             [sys.executable, "-m", "sample_app.lab.probe", *arguments],
             cwd=_REPOSITORY,

@@ -14,7 +14,7 @@ _OPEN = {"firmware.login"}
 
 
 @blueprint.before_request
-def _guard() -> ResponseReturnValue | None:
+def _require_login() -> ResponseReturnValue | None:
     if request.endpoint in _OPEN:
         return None
     if current_user() is None:

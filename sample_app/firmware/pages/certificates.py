@@ -25,13 +25,13 @@ class UploadForm(FlaskForm):  # type: ignore[misc]
         "Certificate, chain and key (PEM)",
         [
             InputRequired("Paste the certificate and its key."),
-            Length(max=https.MOST, message="This is too long."),
+            Length(max=https.MAX_CERTIFICATE_BYTES, message="This is too long."),
         ],
         render_kw={"rows": 5, "spellcheck": "false", "autocomplete": "off", "class": "code"},
     )
 
 
-class MakeForm(FlaskForm):  # type: ignore[misc]
+class SelfSignedForm(FlaskForm):  # type: ignore[misc]
     """A certificate that the gateway signs itself."""
 
     name = StringField(
@@ -48,50 +48,50 @@ class MakeForm(FlaskForm):  # type: ignore[misc]
 
 @blueprint.get("/system/certificates")
 def certificates() -> ResponseReturnValue:
-    return _page()
+    return _render_page()
 
 
 @blueprint.post("/system/certificates/upload")
 def upload_certificate() -> ResponseReturnValue:
     form = UploadForm()
     if not form.validate_on_submit():
-        return _page(upload=form), 422
+        return _render_page(upload=form), 422
     try:
-        return _installed(form.pem.data.encode())
+        return _install_and_redirect(form.pem.data.encode())
     except https.CertificateRefused as error:
         form.pem.errors = [str(error)]
-        return _page(upload=form), 422
+        return _render_page(upload=form), 422
 
 
 @blueprint.post("/system/certificates/make")
 def make_certificate() -> ResponseReturnValue:
-    form = MakeForm()
+    form = SelfSignedForm()
     if not form.validate_on_submit():
-        return _page(make=form), 422
-    return _installed(https.make([form.name.data], form.days.data))
+        return _render_page(make=form), 422
+    return _install_and_redirect(https.make([form.name.data], form.days.data))
 
 
-def _installed(content: bytes) -> ResponseReturnValue:
-    https.install(_state(), content)
+def _install_and_redirect(content: bytes) -> ResponseReturnValue:
+    https.install(_get_state_dir(), content)
     flash("The certificate is installed. It is in force after a reboot.", "good")
     return redirect(url_for("firmware.certificates"))
 
 
-def _page(upload: Any = None, make: Any = None) -> str:
+def _render_page(upload: Any = None, make: Any = None) -> str:
     rows = db.session.scalars(select(Certificate).order_by(Certificate.valid_until)).all()
     own = current_app.config["FIRMWARE_HTTPS_PORT"]
     return render_template(
         "firmware/certificates.html",
         rows=[(row, days_left(row.valid_until)) for row in rows],
         own=own,
-        in_force=https.shown(_state(), https.IN_FORCE) if own else None,
-        installed=https.shown(_state(), https.INSTALLED) if own else None,
+        in_force=https.shown(_get_state_dir(), https.IN_FORCE) if own else None,
+        installed=https.shown(_get_state_dir(), https.INSTALLED) if own else None,
         upload=upload or UploadForm(formdata=None),
-        make=make or MakeForm(formdata=None),
+        make=make or SelfSignedForm(formdata=None),
     )
 
 
-def _state() -> Path:
+def _get_state_dir() -> Path:
     state: Path = current_app.config["FIRMWARE_STATE_DIR"]
     return state
 

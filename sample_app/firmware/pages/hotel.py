@@ -13,12 +13,12 @@ from sqlalchemy import func, or_, select
 from wtforms import IntegerField, SelectField, StringField, TextAreaField
 from wtforms.validators import InputRequired, Length, NumberRange
 
-from ..chart import day_curve
+from ..chart import build_day_curve
 from ..demo_data import CODE_LETTERS
 from ..models import AccessPoint, Certificate, Guest, PortalText, Voucher, db
 from ..network import read_ports
 from . import blueprint
-from .choices import titled
+from .choices import make_choices
 
 #: Rows on one page of a list.
 PAGE = 25
@@ -30,7 +30,10 @@ class VoucherForm(FlaskForm):  # type: ignore[misc]
 
     count = IntegerField("How many", [InputRequired("Enter a number."), NumberRange(1, 50)], default=5)
     hours = SelectField(
-        "Valid for", coerce=int, default=24, choices=titled({4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"})
+        "Valid for",
+        coerce=int,
+        default=24,
+        choices=make_choices({4: "4 hours", 24: "1 day", 72: "3 days", 168: "1 week"}),
     )
     devices = IntegerField("Devices per voucher", [InputRequired("Enter a number."), NumberRange(1, 10)], default=2)
     note = StringField("Note", [Length(max=60)], render_kw={"placeholder": "Conference, Monday"})
@@ -63,7 +66,7 @@ def dashboard() -> ResponseReturnValue:
         certificate=soonest,
         days_left=(soonest.valid_until - datetime.now()).days if soonest else None,
         plans=plans,
-        curve=day_curve(online),
+        curve=build_day_curve(online),
         ports=read_ports(),
     )
 
@@ -92,7 +95,7 @@ def guests() -> ResponseReturnValue:
 def vouchers() -> ResponseReturnValue:
     form = VoucherForm()
     if form.validate_on_submit():
-        codes = [_new_code() for _ in range(form.count.data)]
+        codes = [_generate_voucher_code() for _ in range(form.count.data)]
         now = datetime.now().replace(microsecond=0)
         db.session.add_all(
             Voucher(
@@ -116,7 +119,7 @@ def vouchers() -> ResponseReturnValue:
     return render_template("firmware/vouchers.html", form=form, rows=rows, state=state, states=VOUCHER_STATES)
 
 
-def _new_code() -> str:
+def _generate_voucher_code() -> str:
     return "-".join("".join(secrets.choice(CODE_LETTERS) for _ in range(4)) for _ in range(3))
 
 
@@ -128,13 +131,13 @@ def portal() -> ResponseReturnValue:
     if form.validate_on_submit():
         form.populate_obj(chosen)
         db.session.commit()
-        _publish(chosen)
+        _publish_portal_page(chosen)
         flash("The portal text is saved.", "good")
         return redirect(url_for("firmware.portal", language=chosen.language))
-    return render_template("firmware/portal.html", form=form, texts=texts, chosen=chosen, pages=_published())
+    return render_template("firmware/portal.html", form=form, texts=texts, chosen=chosen, pages=_list_portal_pages())
 
 
-def _publish(text: PortalText) -> None:
+def _publish_portal_page(text: PortalText) -> None:
     """Write the guests' portal page atomically, because the cluster extension copies it to the peer."""
     directory = current_app.config["FIRMWARE_PORTAL_DIR"]
     if directory:
@@ -144,7 +147,7 @@ def _publish(text: PortalText) -> None:
         new.replace(path)
 
 
-def _published() -> list[tuple[str, int]]:
+def _list_portal_pages() -> list[tuple[str, int]]:
     """Return name and length of each page in the directory, whichever gateway wrote it."""
     directory = current_app.config["FIRMWARE_PORTAL_DIR"]
     if not directory:

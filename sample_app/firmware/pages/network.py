@@ -21,24 +21,26 @@ TIMEOUT_S = 1.5
 def network_settings() -> ResponseReturnValue:
     form = FlaskForm()  # the form is only for the CSRF token: the fields depend on the ports
     ports = network.read_ports()
-    requested = _requested_addresses()
+    requested = _load_requested_addresses()
     typed = {port.name: request.form.get(f"addresses-{port.name}", "") for port in ports}
     typed |= {name: "\n".join(addresses) for name, addresses in requested.items() if name in typed}
     problem = None
     if form.validate_on_submit():
         try:
             settings = network.save_settings(
-                _state(), {name: tuple(text.split()) for name, text in typed.items()}, _result()
+                _get_state_dir(), {name: tuple(text.split()) for name, text in typed.items()}, _load_daemon_result()
             )
         except network.NetworkSettingsError as error:
             problem = error
         else:
-            _announce(settings.revision)
+            _flash_daemon_result(settings.revision)
             return redirect(url_for("firmware.network_settings"))
-    saved, damage = _saved()
+    saved, damage = _load_saved_settings()
     if request.method == "GET":
-        typed = {port.name: "\n".join(requested.get(port.name) or _shown(port, saved)) for port in ports}
-    result = _result()
+        typed = {
+            port.name: "\n".join(requested.get(port.name) or _get_displayed_addresses(port, saved)) for port in ports
+        }
+    result = _load_daemon_result()
     return render_template(
         "firmware/network.html",
         form=form,
@@ -47,49 +49,49 @@ def network_settings() -> ResponseReturnValue:
         problem=problem or damage,
         result=result,
         pending=saved is not None and (result is None or result.revision < saved.revision),
-        reached=_reached(ports),
+        reached=_get_request_address(ports),
         stated=requested,
     ), 422 if problem else 200
 
 
-def _reached(ports: list[network.Port]) -> str:
+def _get_request_address(ports: list[network.Port]) -> str:
     """Return the own address through which the browser connected; empty if it used another address."""
     host = request.host.rsplit(":", 1)[0].strip("[]")
     return host if any(address.split("/")[0] == host for port in ports for address in port.own) else ""
 
 
-def _state() -> Path:
+def _get_state_dir() -> Path:
     state: Path = current_app.config["FIRMWARE_STATE_DIR"]
     return state
 
 
-def _result() -> network.Result | None:
+def _load_daemon_result() -> network.Result | None:
     configured = current_app.config["FIRMWARE_NETWORK_RESULT"]
-    return network.load_result(Path(configured) if configured else _state() / network.RESULT_FILE)
+    return network.load_result(Path(configured) if configured else _get_state_dir() / network.RESULT_FILE)
 
 
-def _requested_addresses() -> Mapping[str, tuple[str, ...]]:
+def _load_requested_addresses() -> Mapping[str, tuple[str, ...]]:
     """Return the port addresses that the cluster settings manage. They can be changed only in those settings."""
     requested = network.load_requested(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE)
     return requested.ports if requested.in_cluster else {}
 
 
-def _saved() -> tuple[network.Settings | None, network.NetworkSettingsError | None]:
+def _load_saved_settings() -> tuple[network.Settings | None, network.NetworkSettingsError | None]:
     try:
-        return network.load_settings(_state()), None
+        return network.load_settings(_get_state_dir()), None
     except network.NetworkSettingsError as error:
         return None, error
 
 
-def _shown(port: network.Port, saved: network.Settings | None) -> tuple[str, ...]:
+def _get_displayed_addresses(port: network.Port, saved: network.Settings | None) -> tuple[str, ...]:
     return saved.ports.get(port.name, port.own) if saved else port.own
 
 
-def _announce(revision: int) -> None:
+def _flash_daemon_result(revision: int) -> None:
     """Wait briefly for the daemon, then tell the user whether the settings were applied."""
     until = time.monotonic() + TIMEOUT_S
     while time.monotonic() < until:
-        result = _result()
+        result = _load_daemon_result()
         if result and result.revision >= revision:
             if result.errors:
                 flash("Saved, but not everything could be applied: " + " ".join(result.errors), "bad")

@@ -10,7 +10,7 @@ from flask_wtf import FlaskForm
 from wtforms import PasswordField, StringField
 from wtforms.validators import InputRequired, Length
 
-from ..access import USERS, local_target
+from ..access import USERS, sanitise_redirect_target
 from . import blueprint
 
 
@@ -37,7 +37,7 @@ def login() -> ResponseReturnValue:
         if user and hmac.compare_digest(user.password.encode(), form.password.data.encode()):
             session.clear()
             session["user"] = user.name
-            return redirect(local_target(request.args.get("next", "/")))
+            return redirect(sanitise_redirect_target(request.args.get("next", "/")))
         form.password.errors = ["User or password is wrong."]
     return render_template("firmware/login.html", form=form, users=USERS.values())
 

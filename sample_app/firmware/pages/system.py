@@ -34,7 +34,7 @@ from ..models import (
 )
 from . import blueprint
 from .certificates import days_left
-from .choices import titled
+from .choices import make_choices
 
 MAX_RULES = firewall_rules.MAX_RULES
 
@@ -44,7 +44,7 @@ class LanguageForm(FlaskForm):  # type: ignore[misc]
 
     interface = SelectField(
         "Language of these pages",
-        choices=titled({"en": "English", "de": "Deutsch", "fr": "Français", "it": "Italiano"}),
+        choices=make_choices({"en": "English", "de": "Deutsch", "fr": "Français", "it": "Italiano"}),
     )
     date_format = SelectField("Dates", choices=["31.12.2026", "31/12/2026", "12/31/2026", "2026-12-31"])
     time_zone = SelectField(
@@ -84,7 +84,7 @@ class PerformanceForm(FlaskForm):  # type: ignore[misc]
     dns_cache = BooleanField("Keep DNS answers for guests")
 
 
-def _text(value: str | None) -> str:
+def _strip_text(value: str | None) -> str:
     return (value or "").strip()
 
 
@@ -94,8 +94,8 @@ class RuleForm(FlaskForm):  # type: ignore[misc]
     action = SelectField("Action", choices=["allow", "refuse"])
     protocol = SelectField("Protocol", choices=["tcp", "udp", "icmp"])
     port = IntegerField("Port", [Optional(), NumberRange(1, 65535)])
-    source = StringField("Source", [Length(max=49)], filters=[_text], render_kw={"placeholder": "anybody"})
-    note = StringField("Note", [Length(max=60)], filters=[_text])
+    source = StringField("Source", [Length(max=49)], filters=[_strip_text], render_kw={"placeholder": "anybody"})
+    note = StringField("Note", [Length(max=60)], filters=[_strip_text])
 
     def validate(self, extra_validators: Any = None) -> bool:
         fine = bool(super().validate(extra_validators))
@@ -119,7 +119,7 @@ class BackupForm(FlaskForm):  # type: ignore[misc]
     """When to back up."""
 
     daily = BooleanField("Back up every day")
-    hour = SelectField("At", coerce=int, choices=titled({hour: f"{hour:02d}:00" for hour in range(24)}))
+    hour = SelectField("At", coerce=int, choices=make_choices({hour: f"{hour:02d}:00" for hour in range(24)}))
     keep = IntegerField("Keep the last", [InputRequired("Enter a number."), NumberRange(1, 30)])
 
 
@@ -127,7 +127,7 @@ class ActionForm(FlaskForm):  # type: ignore[misc]
     """A form that has only a button and a CSRF token."""
 
 
-def _edit(form: Any, row: Base, template: str, **context: Any) -> ResponseReturnValue:
+def _edit_single_row(form: Any, row: Base, template: str, **context: Any) -> ResponseReturnValue:
     """Show the form for a table with a single row, and save it."""
     if form.validate_on_submit():
         form.populate_obj(row)
@@ -140,20 +140,20 @@ def _edit(form: Any, row: Base, template: str, **context: Any) -> ResponseReturn
 @blueprint.route("/system/language", methods=["GET", "POST"])
 def language() -> ResponseReturnValue:
     row = db.session.get_one(Language, 1)
-    return _edit(LanguageForm(obj=row), row, "language")
+    return _edit_single_row(LanguageForm(obj=row), row, "language")
 
 
 @blueprint.route("/system/licence", methods=["GET", "POST"])
 def licence() -> ResponseReturnValue:
     row = db.session.get_one(Licence, 1)
-    return _edit(LicenceForm(obj=row), row, "licence", days_left=days_left(row.valid_until))
+    return _edit_single_row(LicenceForm(obj=row), row, "licence", days_left=days_left(row.valid_until))
 
 
 @blueprint.route("/system/performance", methods=["GET", "POST"])
 def performance() -> ResponseReturnValue:
     row = db.session.get_one(Performance, 1)
-    memory = _memory()
-    return _edit(
+    memory = _read_memory_usage()
+    return _edit_single_row(
         PerformanceForm(obj=row),
         row,
         "performance",
@@ -163,7 +163,7 @@ def performance() -> ResponseReturnValue:
     )
 
 
-def _memory() -> tuple[int, int]:
+def _read_memory_usage() -> tuple[int, int]:
     """Return used and present memory, MB."""
     try:
         lines = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
@@ -187,16 +187,16 @@ def firewall() -> ResponseReturnValue:
             _save_rules()
             flash("The rule is added.", "good")
         return redirect(url_for("firmware.firewall"))
-    report, problem = _cluster_rules(request.args.get("peer", ""))
+    report, problem = _fetch_firewall_report(request.args.get("peer", ""))
     return render_template(
         "firmware/firewall.html",
         form=form,
         rules=rules,
         action=ActionForm(),
-        told=report,
+        report=report,
         problem=problem,
-        too_open=firewall_rules.too_open,
-        both=_both_versions(report, rules) if report else {},
+        too_open=firewall_rules.is_too_open,
+        both=_build_rules_by_firmware(report, rules) if report else {},
         peers=" ".join(dict.fromkeys(rule["source"] for rule in report["rules"])) if report else "",
         advised="since" if report and any(service["use"] == Use.SSH for service in report["services"]) else "before",
         not_in_force=firewall_rules.load_problem(firewall_rules.result_file(current_app.config)),
@@ -208,11 +208,11 @@ def add_cluster_rules(version: str) -> ResponseReturnValue:
     """Add the rules for the other gateway that are not there yet."""
     if not ActionForm().validate_on_submit():
         abort(400, "The form has expired. Go back and try again.")
-    report, problem = _cluster_rules(request.form.get("peer", ""))
+    report, problem = _fetch_firewall_report(request.form.get("peer", ""))
     if report is None or version not in firewall_rules.VERSIONS:
         abort(409, problem)
     present = db.session.scalars(select(FirewallRule).order_by(FirewallRule.id)).all()
-    added = firewall_rules.missing(_rows(report, firewall_rules.VERSIONS[version]), present)
+    added = firewall_rules.find_missing_rules(_build_cluster_rows(report, firewall_rules.VERSIONS[version]), present)
     if len(present) + len(added) > MAX_RULES:
         flash(f"There may be {MAX_RULES} rules; delete some first.", "bad")
     else:
@@ -222,7 +222,7 @@ def add_cluster_rules(version: str) -> ResponseReturnValue:
     return redirect(url_for("firmware.firewall"))
 
 
-def _cluster_rules(named: str) -> tuple[dict[str, Any] | None, str]:
+def _fetch_firewall_report(named: str) -> tuple[dict[str, Any] | None, str]:
     """Return the cluster's firewall report, or why it is unavailable."""
     cluster: HSMXCluster = current_app.extensions["firmware_cluster"]
     try:
@@ -231,16 +231,16 @@ def _cluster_rules(named: str) -> tuple[dict[str, Any] | None, str]:
         return None, f"{error.message} {error.remedy}"
 
 
-def _rows(told: dict[str, Any], version: str) -> list[FirewallRule]:
-    peers = [Peer(ip_address(rule["source"]), rule["link"] or None) for rule in told["rules"]]
-    connections = any(service["use"] == "connections" for service in told["services"])
-    return firewall_rules.cluster_rows([version], peers, connections)
+def _build_cluster_rows(report: dict[str, Any], version: str) -> list[FirewallRule]:
+    peers = [Peer(ip_address(rule["source"]), rule["link"] or None) for rule in report["rules"]]
+    connections = any(service["use"] == "connections" for service in report["services"])
+    return firewall_rules.build_cluster_rows([version], peers, connections)
 
 
-def _both_versions(told: dict[str, Any], rules: Sequence[FirewallRule]) -> dict[str, list[FirewallRule]]:
+def _build_rules_by_firmware(report: dict[str, Any], rules: Sequence[FirewallRule]) -> dict[str, list[FirewallRule]]:
     """Return this gateway's rules plus the cluster's, for each kind of firmware."""
     return {
-        kind: [*rules, *firewall_rules.missing(_rows(told, version), rules)]
+        kind: [*rules, *firewall_rules.find_missing_rules(_build_cluster_rows(report, version), rules)]
         for kind, version in firewall_rules.VERSIONS.items()
     }
 
@@ -267,7 +267,7 @@ def delete_rule(rule_id: int) -> ResponseReturnValue:
 def backup() -> ResponseReturnValue:
     row = db.session.get_one(BackupSettings, 1)
     rows = db.session.scalars(select(Backup).order_by(Backup.id.desc())).all()
-    return _edit(BackupForm(obj=row), row, "backup", rows=rows, action=ActionForm())
+    return _edit_single_row(BackupForm(obj=row), row, "backup", rows=rows, action=ActionForm())
 
 
 @blueprint.post("/system/backup/now")
@@ -278,7 +278,7 @@ def backup_now() -> ResponseReturnValue:
     folder = _backup_folder()
     folder.mkdir(exist_ok=True)
     name = f"backup-{made_at:%Y%m%d-%H%M%S}.json"
-    text = json.dumps(_everything(), default=str, indent=1)
+    text = json.dumps(_dump_tables(), default=str, indent=1)
     (folder / name).write_text(text)
     old = db.session.scalar(select(Backup).where(Backup.name == name))
     if old is None:
@@ -297,7 +297,7 @@ def _backup_folder() -> Path:
     return state / "backups"
 
 
-def _everything() -> dict[str, list[dict[str, Any]]]:
+def _dump_tables() -> dict[str, list[dict[str, Any]]]:
     """Return every row of every table of the firmware, without the licence key."""
     tables: dict[str, list[dict[str, Any]]] = {}
     for table in Base.metadata.sorted_tables:

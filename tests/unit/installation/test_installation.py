@@ -32,13 +32,13 @@ from tests.unit.settings.test_rules import GOOD, A
 SITE = unit.Site("/opt/firmware/firmware.py:app", ("/opt/firmware/venv/bin/flask",))
 
 
-def test_the_unit_has_this_machines_paths_and_is_otherwise_the_shipped_one() -> None:
+def test_rendered_unit_differs_from_the_shipped_one_only_in_paths() -> None:
     text = unit.render(SITE)
     assert unit.read(text)["ExecStart"] == ["/opt/firmware/venv/bin/flask cluster agent"]
     assert unit.read(text)["Environment"] == ["FLASK_APP=/opt/firmware/firmware.py:app"]
     changed = set(text.splitlines()) ^ set(unit.SHIPPED.read_text().splitlines())
     assert {line.partition("=")[0] for line in changed} <= {"Environment", "ExecStart"}
-    assert list(unit.differences(text)) == []
+    assert list(unit.find_differences(text)) == []
 
 
 def test_unit_quotes_odd_paths_in_a_home_directory() -> None:
@@ -74,7 +74,7 @@ ReadWritePaths=/srv/portal "/srv/my disk"
 """
 
 
-def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
+def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
     assert machine.site_of(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
     unit.INSTALLED.parent.mkdir(parents=True)
     unit.INSTALLED.write_text(BY_HAND)
@@ -90,7 +90,7 @@ def test_a_renewed_unit_keeps_what_the_site_has_set(root: Path) -> None:
             key: value for key, value in former.items() if key not in ("Environment", "ReadWritePaths", "ExecStart")
         }
         assert settings["CapabilityBoundingSet"] == settings["AmbientCapabilities"]
-        assert list(unit.differences(text)) == []
+        assert list(unit.find_differences(text)) == []
         unit.INSTALLED.write_text(text)
 
 
@@ -107,12 +107,12 @@ def test_custom_agent_user_is_kept(root: Path) -> None:
 
 def test_settings_missing_from_the_released_unit_are_reported() -> None:
     old = unit.SHIPPED.read_text().replace("ProtectHome=tmpfs", "ProtectHome=yes").replace("KillMode=mixed\n", "")
-    assert {key for key, _present, _wanted in unit.differences(old)} == {"KillMode"}
+    assert {key for key, _present, _wanted in unit.find_differences(old)} == {"KillMode"}
     # A drop-in is read after the unit: the last setting wins, and lists accumulate.
-    assert list(unit.differences(f"{old}\n[Service]\nKillMode=mixed\n")) == []
+    assert list(unit.find_differences(f"{old}\n[Service]\nKillMode=mixed\n")) == []
     more = unit.render(SITE) + "[Service]\nAmbientCapabilities=CAP_NET_BIND_SERVICE\nNice=0\n"
-    assert list(unit.differences(more)) == []
-    assert [key for key, *_ in unit.differences(more + "AmbientCapabilities=\n")] == ["AmbientCapabilities"]
+    assert list(unit.find_differences(more)) == []
+    assert [key for key, *_ in unit.find_differences(more + "AmbientCapabilities=\n")] == ["AmbientCapabilities"]
 
 
 def test_setuid_is_allowed_only_with_the_pppoe_drop_in() -> None:
@@ -140,7 +140,7 @@ def test_the_app_is_found_from_any_directory(
     for name in ("firmware.py", "app.py", "pack/web.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
-    assert machine.app_path(given) == expected.format(here=tmp_path)
+    assert machine.find_app_path(given) == expected.format(here=tmp_path)
 
 
 @pytest.fixture
@@ -189,7 +189,9 @@ def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
     assert [path for path in root.rglob("*") if path.is_file()] == []
 
 
-def test_files_declared_later_give_the_agents_user_a_shell(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_enabling_file_replication_later_gives_the_agent_user_a_shell(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """usermod can change the shell of a user with running processes, but not the home."""
     configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     user = mock.Mock(pw_dir="/var/lib/hsmx-cluster", pw_shell="/usr/sbin/nologin")
@@ -265,7 +267,11 @@ def test_installation_errors_are_reported(root: Path, monkeypatch: pytest.Monkey
 
 
 def test_check_titles_match_the_installation_page() -> None:
-    headings = [line.removeprefix("### ") for line in _page("installation.md").splitlines() if line.startswith("### ")]
+    headings = [
+        line.removeprefix("### ")
+        for line in _read_manual_page("installation.md").splitlines()
+        if line.startswith("### ")
+    ]
     titles = [title for title, _text, _look in checks.STEPS.values()]
     assert [heading for heading in headings if heading in titles] == titles
 
@@ -353,11 +359,11 @@ def test_systemd_understands_the_unit(tmp_path: Path) -> None:
     assert unit.NAME not in process.stderr, process.stderr
 
 
-def _page(name: str) -> str:
+def _read_manual_page(name: str) -> str:
     return (Path(__file__).parents[3] / "docs" / name).read_text()
 
 
-def _bash(text: str, programs: Path) -> str:
+def _run_bash(text: str, programs: Path) -> str:
     process = subprocess.run(
         ["/bin/bash", "-c", text],
         capture_output=True,
@@ -370,21 +376,25 @@ def _bash(text: str, programs: Path) -> str:
 
 def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None:
     """With version 0.1, only the unit names the app and the path of ``flask``."""
-    block = _page("upgrading.md").split("## Upgrading from 0.1\n")[1].split("```")[1].removeprefix("sh\n")
+    block = _read_manual_page("upgrading.md").split("## Upgrading from 0.1\n")[1].split("```")[1].removeprefix("sh\n")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
     (tmp_path / "venv").mkdir()
     for name, does in (("systemctl", f"cat {tmp_path}/unit"), ("venv/flask", 'echo "$FLASK_APP" "$@"')):
         (tmp_path / name).write_text(f"#!/bin/sh\n{does}\n")
         (tmp_path / name).chmod(0o755)
-    assert _bash(block.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
+    assert _run_bash(block.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
 
 
 def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Path) -> None:
     waits = [
-        line for line in _page("upgrading.md").splitlines() if line.startswith("until flask cluster maintenance on |")
+        line
+        for line in _read_manual_page("upgrading.md").splitlines()
+        if line.startswith("until flask cluster maintenance on |")
     ]
     assert waits
     assert set(waits) == {waits[0]}
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
-    assert _bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {waits[0]}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
-    assert _bash(f"flask() {{ return 127; }}; {waits[0]}; echo on", tmp_path) == "on\n"
+    assert (
+        _run_bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {waits[0]}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
+    )
+    assert _run_bash(f"flask() {{ return 127; }}; {waits[0]}; echo on", tmp_path) == "on\n"

@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat import topology
 from flask_hsmx_cluster.core.linux.address_lease import (
-    ALIAS_TURNS,
+    ALIAS_GROUPS,
     AddressLease,
     KernelRefusal,
     SharedAddress,
@@ -33,7 +33,7 @@ NO_ROUTE = 25
 ROUTE = SharedRoute(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), ip_address("10.20.0.1"), 3)
 
 
-class Kernel:
+class FakeKernel:
     """A fake netlink socket. ``refusals`` are errno values by kind of message, or by address."""
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Kernel:
     def attempt(self, batch: list[bytearray]) -> dict[int, int]:
         new = [kernel_address(memoryview(message)[16:]) for message in batch if message[4] == NEW]
         self.lifetimes = [address.valid_s for address in new if address] or self.lifetimes
-        messages = [(message[4], _address(message)) for message in batch]
+        messages = [(message[4], _make_address(message)) for message in batch]
         self.batches.append(messages)
         refusals = [self.refusals.get(target, self.refusals.get(kind)) for kind, target in messages]
         return {place: number for place, number in enumerate(refusals) if number}
@@ -61,20 +61,20 @@ class Kernel:
         return messages
 
 
-def _address(message: bytearray) -> str:
+def _make_address(message: bytearray) -> str:
     address = kernel_address(memoryview(message)[16:]) if message[4] in (NEW, GONE) else None
     return address.address if address else ""
 
 
-def lease_of(kernel: Any, aliases: int = 10, routes: tuple[SharedRoute, ...] = (ROUTE,)) -> AddressLease:
+def make_lease(kernel: Any, aliases: int = 10, routes: tuple[SharedRoute, ...] = (ROUTE,)) -> AddressLease:
     many = [SharedAddress(ip_interface(f"10.50.0.{at + 1}/32"), "lan0", 2, alias=True) for at in range(aliases)]
     few = [SharedAddress(ip_interface(text), "lan0", 2) for text in ("10.0.0.100/24", "fd00::1/64")]
     return AddressLease(kernel, [*many, *few], 2, routes)
 
 
 def test_hold_adds_virtual_ips_then_aliases_then_routes() -> None:
-    kernel = Kernel()
-    lease_of(kernel).hold()
+    kernel = FakeKernel()
+    make_lease(kernel).hold()
     messages = kernel.take()
     assert [address for _kind, address in messages[:3]] == ["10.0.0.100", "fd00::1", "10.50.0.1"]
     assert [kind for kind, _address in messages] == [NEW] * 12 + [NEW_ROUTE]
@@ -82,12 +82,12 @@ def test_hold_adds_virtual_ips_then_aliases_then_routes() -> None:
 
 
 def test_renewal_covers_virtual_ips_and_one_group_of_aliases() -> None:
-    kernel = Kernel()
-    lease = lease_of(kernel)
+    kernel = FakeKernel()
+    lease = make_lease(kernel)
     lease.renew()
     assert len(kernel.take()) == 13, "the first one takes all: new addresses may be among them"
     turns = []
-    for _ in range(ALIAS_TURNS):
+    for _ in range(ALIAS_GROUPS):
         lease.renew()
         messages = kernel.take()
         assert [address for _kind, address in messages[:2]] == ["10.0.0.100", "fd00::1"]
@@ -97,8 +97,8 @@ def test_renewal_covers_virtual_ips_and_one_group_of_aliases() -> None:
 
 
 def test_release_removes_routes_then_addresses_in_reverse_order() -> None:
-    kernel = Kernel()
-    lease = lease_of(kernel)
+    kernel = FakeKernel()
+    lease = make_lease(kernel)
     lease.hold()
     kernel.take()
     lease.release()
@@ -111,8 +111,8 @@ def test_release_removes_routes_then_addresses_in_reverse_order() -> None:
 
 
 def test_extended_lease_applies_once_to_all_addresses() -> None:
-    kernel = Kernel()
-    lease = lease_of(kernel, routes=())
+    kernel = FakeKernel()
+    lease = make_lease(kernel, routes=())
     lease.hold()
     kernel.take()
     lease.hold_for(17)
@@ -124,8 +124,8 @@ def test_extended_lease_applies_once_to_all_addresses() -> None:
 
 @pytest.mark.parametrize("number", [errno.ENETUNREACH, errno.EINVAL])
 def test_rejected_route_does_not_fail_the_addresses(number: int) -> None:
-    kernel = Kernel()
-    lease = lease_of(kernel)
+    kernel = FakeKernel()
+    lease = make_lease(kernel)
     kernel.refusals[NEW_ROUTE] = number
     lease.hold()
     assert lease.route_problem
@@ -136,33 +136,33 @@ def test_rejected_route_does_not_fail_the_addresses(number: int) -> None:
 
 @pytest.mark.parametrize("number", [errno.EPERM, errno.ENODEV])
 def test_a_kernel_that_refuses_every_address_is_an_error(number: int) -> None:
-    kernel = Kernel()
+    kernel = FakeKernel()
     kernel.refusals[NEW] = number
     with pytest.raises(NetworkError, match="every address"):
-        lease_of(kernel).hold()
+        make_lease(kernel).hold()
 
 
 def test_rejected_address_does_not_block_the_others() -> None:
-    kernel = Kernel()
-    lease = lease_of(kernel)
+    kernel = FakeKernel()
+    lease = make_lease(kernel)
     kernel.refusals["fd00::1"] = kernel.refusals["10.50.0.2"] = errno.EACCES
     lease.hold()
     refusal = KernelRefusal("permission was denied")
     assert lease.refused == {(2, "fd00::1"): refusal, (2, "10.50.0.2"): refusal}
     del kernel.refusals["fd00::1"]
-    for _ in range(ALIAS_TURNS):
+    for _ in range(ALIAS_GROUPS):
         lease.renew()
     assert lease.refused == {(2, "10.50.0.2"): KernelRefusal("permission was denied", 2)}, (
         "an alias is tried in its turn only"
     )
     kernel.refusals["10.50.0.2"] = errno.ENODEV
-    for _ in range(ALIAS_TURNS):
+    for _ in range(ALIAS_GROUPS):
         lease.renew()
     assert not lease.refused, "that its port is gone is said of the port"
 
 
 def test_addresses_of_a_device_that_stays_down_count_as_rejected() -> None:
-    kernel = Kernel()
+    kernel = FakeKernel()
     shared = [SharedAddress(ip_interface(f"10.{at}.0.1/16"), f"lan{at}", at, switched=at == 2) for at in (1, 2)]
     lease = AddressLease(kernel, shared, 2)  # type: ignore[arg-type]
     kernel.refusals[UP] = errno.EADDRINUSE
@@ -183,20 +183,24 @@ def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
 # The addresses by which the gateways monitor each other
 
 
-def watched(settings: Settings) -> dict[str, list[str]]:
+def list_watched_addresses(settings: Settings) -> dict[str, list[str]]:
     return {
         port: [str(planned.address.ip) for planned in shared]
         for port, shared in topology.watched_addresses(settings).items()
     }
 
 
-def test_a_port_is_watched_by_its_virtual_ips_else_by_its_first_network_else_by_its_first_alias() -> None:
+def test_watched_addresses_prefer_virtual_ips_then_networks_then_aliases() -> None:
     settings = replace(
         GOOD,
         networks=(Network(ip_interface("10.20.0.1/16"), "lan1"), Network(ip_interface("10.21.0.1/16"), "lan0")),
         aliases=tuple(Alias(ip_interface(f"10.5{at % 3}.0.{at // 3 + 1}/32"), f"lan{at % 3}") for at in range(300)),
     )
-    assert watched(settings) == {"lan0": ["10.0.0.100", "2001:db8::100"], "lan1": ["10.20.0.1"], "lan2": ["10.52.0.1"]}
+    assert list_watched_addresses(settings) == {
+        "lan0": ["10.0.0.100", "2001:db8::100"],
+        "lan1": ["10.20.0.1"],
+        "lan2": ["10.52.0.1"],
+    }
 
 
 def test_a_heartbeat_has_room_for_the_watched_ports() -> None:

@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.linux.clock import Moment
 
 
 @pytest.mark.parametrize("step_s", [3600, -400 * 86400])
-def test_wall_clock_step_does_not_move_a_moment_of_this_boot(step_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_wall_clock_step_does_not_move_a_deadline_of_this_boot(step_s: int, monkeypatch: pytest.MonkeyPatch) -> None:
     here = Moment.after(600)
     other_boot = replace(Moment.after(600), boot_id="another boot")
 

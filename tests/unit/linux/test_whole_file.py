@@ -19,7 +19,7 @@ def test_write_replaces_the_file_and_leaves_no_temporary_one(tmp_path: Path) -> 
     assert os.listdir(tmp_path) == ["settings"]
 
 
-def test_a_link_is_replaced_and_not_followed(tmp_path: Path) -> None:
+def test_write_replaces_a_symlink_without_following_it(tmp_path: Path) -> None:
     path = tmp_path / "settings"
     other = tmp_path / "other"
     other.write_text("somebody else's")

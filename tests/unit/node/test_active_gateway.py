@@ -16,7 +16,7 @@ ACTIVE = {"id": "b", "name": "gateway-b", "role": "active", "term": 7, "since_s"
 PASSIVE = {"id": "a", "name": "gateway-a", "role": "passive", "term": 6, "since_s": 5.0, "why": "has just started"}
 
 
-class Wire:
+class FakePeerRPC:
     """Answers each request with what ``handler`` returns, checked as the other gateway's reply is."""
 
     requests = 0
@@ -33,7 +33,7 @@ class Wire:
 def wire(monkeypatch: Any) -> Any:
     monkeypatch.setattr(active_gateway, "FIRST_REPLY_TIMEOUT_S", 60)
     monkeypatch.setattr(active_gateway, "boot_time_s", lambda: 1000.0)
-    return Wire()
+    return FakePeerRPC()
 
 
 def test_both_gateways_report_the_same_active_gateway_with_one_request_per_term(wire: Any) -> None:
@@ -62,6 +62,6 @@ def test_an_old_peer_or_a_bad_reply_yields_only_the_name(wire: Any, answer: Any)
     assert wire.requests == 1
 
 
-def test_no_gateway_is_known_to_be_active(wire: Any) -> None:
+def test_status_names_no_active_gateway_if_none_is_known(wire: Any) -> None:
     gateway = ActiveGateway(wire, dict)
     assert gateway.status(PASSIVE, None) is gateway.status(PASSIVE, ACTIVE | {"role": "unknown"}) is None

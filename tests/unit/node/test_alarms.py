@@ -29,9 +29,7 @@ def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
     assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
-def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_gateway_replaced_alarm_age_starts_at_the_replacement(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     now = world.b.agent.membership.started_at + 86400
     for module in (manager, membership):
         monkeypatch.setattr(module, "boot_time_s", lambda: now)
@@ -53,7 +51,7 @@ def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
     assert client.since > 0
 
 
-def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alarm_job_takes_no_heartbeat_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.b.agent.cluster.withdraw()
     monkeypatch.setattr(world.b.heartbeat, "alarms", list)
     monkeypatch.setattr(world.b.heartbeat, "snapshot", None)

@@ -39,7 +39,9 @@ def test_the_peer_is_warned_before_settings_are_applied(world: World, monkeypatc
     peer_heartbeat = world.b.heartbeat
     observed: list[int] = []
     apply = world.a.heartbeat.apply
-    monkeypatch.setattr(world.a.heartbeat, "apply", lambda membership: (observed.append(peer_heartbeat.expected), apply(membership)))
+    monkeypatch.setattr(
+        world.a.heartbeat, "apply", lambda membership: (observed.append(peer_heartbeat.expected), apply(membership))
+    )
     world.edited("A", boot_hold_s=7)
     assert observed
     assert observed[0] == 1
@@ -89,7 +91,7 @@ def test_settings_that_do_not_fit_the_peer_are_refused_on_both(world: World) -> 
 
 
 @pytest.mark.parametrize("name", ["A", "B"])
-def test_a_kernel_that_refuses_leaves_the_former_settings(world: World, name: str) -> None:
+def test_settings_rejected_by_the_kernel_are_rolled_back(world: World, name: str) -> None:
     gateway = world.gateways[name]
     gateway.heartbeat.refuse = "No buffer space"
     real = gateway.heartbeat.apply
@@ -108,7 +110,7 @@ def test_a_kernel_that_refuses_leaves_the_former_settings(world: World, name: st
     assert world.b.store.revision_state().prepared is None
 
 
-def test_the_absent_gateway_gets_the_change_later(world: World) -> None:
+def test_offline_gateway_receives_changed_settings_later(world: World) -> None:
     world.cut = True
     assert world.edited("A", boot_hold_s=7) == {"revision": 3, "delivered": False, "unprobed": 0}
     assert world.edited("A", boot_hold_s=8) == {"revision": 4, "delivered": False, "unprobed": 0}
@@ -133,7 +135,7 @@ def test_a_returning_gateway_fetches_new_settings_automatically(world: World) ->
     assert hold_s(world.b) == 7
 
 
-def test_settings_that_do_not_fit_the_gateway_that_is_back_are_an_alarm_on_both(world: World) -> None:
+def test_settings_invalid_on_a_returning_gateway_raise_an_alarm_on_both(world: World) -> None:
     world.cut = True
     world.a.heartbeat.own_ports[0]["addresses"].append("10.20.0.1/24")
     reply = world.a.service.settings()
@@ -215,7 +217,9 @@ def test_settings_converge_after_a_crash_at_each_message(world: World, author: s
     assert hold_s(world.b) == 11
 
 
-def test_a_gateway_whose_disk_is_full_starts_amid_a_change(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gateway_with_a_full_disk_starts_after_an_interrupted_settings_change(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def power_off(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
         answer = deliver()
         if world.b.store.revision_state().prepared is not None:
@@ -338,7 +342,7 @@ def test_maintenance_survives_a_restart_and_expires(world: World) -> None:
     assert world.b.store.maintenance_until() is None
 
 
-def test_after_a_reboot_a_clock_that_went_back_does_not_prolong_maintenance_for_ever(world: World) -> None:
+def test_maintenance_still_expires_if_the_clock_goes_back_at_reboot(world: World) -> None:
     world.b.store.set_maintenance_until(replace(Moment.after(4000 * 86400), boot_id="another"))
     world.restart("B")
     assert world.b.heartbeat.maintenance_left_s <= 24 * 3600
@@ -390,7 +394,7 @@ def test_peer_requests_prefer_live_links_and_use_own_addresses(world: World) -> 
     assert [(route.local, route.remote) for route in routes] == [("10.8.0.1", "10.8.0.2"), ("10.9.0.1", "10.9.0.2")]
 
 
-def test_preflight_of_a_formed_and_an_unformed_gateway(world: World) -> None:
+def test_preflight_runs_on_member_and_standalone_gateways(world: World) -> None:
     for gateway in (world.a, world.b):
         gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     report = world.a.service.preflight()
@@ -409,7 +413,7 @@ def test_preflight_of_a_formed_and_an_unformed_gateway(world: World) -> None:
     assert {check["key"]: check["ok"] for check in report["checked"]}["carrier"] is False
 
 
-def test_events_fit_into_one_answer(world: World) -> None:
+def test_event_list_is_limited_to_the_reply_size(world: World) -> None:
     for _ in range(40):
         world.a.store.record("x", "info", "t" * 500, ["e" * 500] * 20)
     first = world.a.service.events(1000)["events"]
@@ -418,7 +422,7 @@ def test_events_fit_into_one_answer(world: World) -> None:
     assert rest[0]["id"] == first[-1]["id"] - 1
 
 
-def test_a_late_refusal_is_an_event(world: World) -> None:
+def test_refusal_after_the_reply_is_recorded_as_an_event(world: World) -> None:
     world.a.service.record_refusal("The data is behind.", "Try again.")
     [event] = world.a.service.events(1)["events"]
     assert (event["kind"], event["evidence"]) == ("request_refused", ["Try again."])
@@ -478,7 +482,7 @@ def test_replayed_peer_messages_are_refused(world: World) -> None:
     assert world.a.heartbeat.role == "active"
 
 
-def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
+def test_cloned_gateway_is_excluded_with_an_alarm(world: World) -> None:
     node_id = world.b.store.node_id
     world.b.store.close()
     heartbeat = FakeHeartbeat(2)
@@ -492,13 +496,13 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
         clone.service.peer_ports()
     with pytest.raises(PeerUnavailable):
         world.a.service.peer_ports()  # the clone answers no request with its copied keys
-    shown = clone.service.settings()["node_id"]  # the id that the page and the command line show
+    shown_id = clone.service.settings()["node_id"]  # the id that the page and the command line show
     clone.service.create(
         settings_of_one(
-            nodes=[{"node_id": shown, "name": "B"}],
+            nodes=[{"node_id": shown_id, "name": "B"}],
             virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
-            links=[{"kind": "sync", "ends": {shown: {"port": "sync0", "address": "10.9.0.2/24"}}}],
-            advanced={"preferred": shown},
+            links=[{"kind": "sync", "ends": {shown_id: {"port": "sync0", "address": "10.9.0.2/24"}}}],
+            advanced={"preferred": shown_id},
         )
     )
     assert clone.store.node_id != node_id
@@ -508,7 +512,7 @@ def test_a_cloned_disk_stays_out_with_an_alarm(world: World) -> None:
     assert settings["advanced"]["preferred"] == clone.store.node_id
 
 
-def test_a_gateway_whose_network_cards_come_up_late_takes_its_place(world: World) -> None:
+def test_gateway_with_late_network_cards_resumes_its_membership(world: World) -> None:
     world.b.service.maintenance(True, 600)
     world.b.store.close()
     heartbeat = FakeHeartbeat(2)
@@ -535,7 +539,7 @@ def test_virtual_devices_do_not_identify_the_machine(world: World) -> None:
     assert world.start("B", heartbeat).heartbeat.membership is not None
 
 
-def test_a_cloned_disk_whose_network_cards_come_up_late_stays_out(world: World) -> None:
+def test_cloned_gateway_with_late_network_cards_is_excluded(world: World) -> None:
     world.b.store.close()
     heartbeat = FakeHeartbeat(2, refuse="There is no port lan0 on this gateway.")
     strange = [port("lan0", "02:99:00:00:00:01")]

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.errors import ConfigError
 GOOD = AgentConfig("/state", "/state/agent.sock", "5.3", allowed_uids=(33, 1000), node_name="A")
 
 
-def test_the_agent_config_survives_json() -> None:
+def test_agent_config_round_trips_through_json() -> None:
     assert AgentConfig.from_json(GOOD.to_json()) == GOOD
     assert AgentConfig.from_json(GOOD.to_json().encode()) == GOOD
 

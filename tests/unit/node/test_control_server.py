@@ -34,7 +34,7 @@ from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.renewal.steps import KINDS
-from tests.support.declarations import declarations
+from tests.support.declarations import list_request_classes
 from tests.support.waiting import within
 
 
@@ -43,7 +43,9 @@ class EchoDispatcher(Dispatcher):
 
     def __init__(self) -> None:
         super().__init__(ControlRequest)
-        self._declarations = {declaration.wire_name: declaration for declaration in declarations(ControlRequest)}
+        self._declarations = {
+            declaration.wire_name: declaration for declaration in list_request_classes(ControlRequest)
+        }
         self.gate = threading.Event()
         self.gate.set()
         self.failure: Exception | None = None
@@ -81,11 +83,11 @@ def rated(tmp_path: Path, service: EchoDispatcher) -> Iterator[ControlServer]:
     server.stop()
 
 
-def client(server: ControlServer) -> ControlClient:
+def make_client(server: ControlServer) -> ControlClient:
     return ControlClient(server._path)
 
 
-def raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, Any]:
+def send_raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, Any]:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(10)
         connection.connect(str(server._path))
@@ -102,8 +104,8 @@ def raw(server: ControlServer, data: bytes, close: bool = False) -> dict[str, An
     return reply
 
 
-def ask(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
-    return raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
+def send_request(server: ControlServer, verb: Any, **arguments: Any) -> dict[str, Any]:
+    return send_raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
 
 
 def test_declared_signals_and_choices_exist() -> None:
@@ -112,8 +114,8 @@ def test_declared_signals_and_choices_exist() -> None:
 
 
 def test_the_server_passes_arguments_and_returns_the_reply(server: ControlServer) -> None:
-    assert client(server).call("events", limit=5) == {"verb": "events", "arguments": {"limit": 5}}
-    assert client(server).call("leave", force=True)["arguments"] == {"force": True}
+    assert make_client(server).call("events", limit=5) == {"verb": "events", "arguments": {"limit": 5}}
+    assert make_client(server).call("leave", force=True)["arguments"] == {"force": True}
 
 
 def test_the_socket_has_the_documented_mode_and_owner(server: ControlServer) -> None:
@@ -125,7 +127,7 @@ def test_the_socket_has_the_documented_mode_and_owner(server: ControlServer) -> 
 def test_unlisted_user_ids_are_refused(server: ControlServer) -> None:
     server._allowed.clear()
     with pytest.raises(NotAllowed, match=f"User id {os.getuid()}"):
-        client(server).call("status")
+        make_client(server).call("status")
 
 
 @pytest.mark.parametrize(
@@ -147,7 +149,7 @@ def test_unlisted_user_ids_are_refused(server: ControlServer) -> None:
     ],
 )
 def test_malformed_lines_are_refused(server: ControlServer, line: bytes) -> None:
-    answer = raw(server, line)
+    answer = send_raw(server, line)
     assert answer["ok"] is False
     assert answer["error"]["code"] == "refused"
 
@@ -177,35 +179,35 @@ def test_malformed_lines_are_refused(server: ControlServer, line: bytes) -> None
     ],
 )
 def test_arguments_are_checked(server: ControlServer, verb: str, arguments: dict[str, Any]) -> None:
-    answer = ask(server, verb, **arguments)
+    answer = send_request(server, verb, **arguments)
     assert answer["ok"] is False
     assert answer["error"]["code"] == "refused"
 
 
 def test_optional_arguments_may_be_null_where_documented(server: ControlServer) -> None:
-    assert ask(server, "preflight", settings=None)["ok"]
-    assert ask(server, "events", before=None)["ok"]
+    assert send_request(server, "preflight", settings=None)["ok"]
+    assert send_request(server, "events", before=None)["ok"]
 
 
-def test_lines_are_bounded(server: ControlServer) -> None:
-    assert "too long" in raw(server, b"x" * (MAX_LINE + 100_000))["error"]["message"]
+def test_request_line_length_is_limited(server: ControlServer) -> None:
+    assert "too long" in send_raw(server, b"x" * (MAX_LINE + 100_000))["error"]["message"]
 
 
 def test_a_truncated_line_is_refused(server: ControlServer) -> None:
-    assert "cut off" in raw(server, b'{"verb": "sta', close=True)["error"]["message"]
+    assert "cut off" in send_raw(server, b'{"verb": "sta', close=True)["error"]["message"]
 
 
 def test_a_slow_caller_is_cut_off(server: ControlServer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(control_server, "READ_TIMEOUT_S", 0.2)
-    assert "in time" in raw(server, b'{"verb"')["error"]["message"]
+    assert "in time" in send_raw(server, b'{"verb"')["error"]["message"]
 
 
-def test_a_caller_that_vanishes_harms_nothing(server: ControlServer) -> None:
+def test_server_survives_a_client_that_disconnects(server: ControlServer) -> None:
     for _ in range(20):
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.connect(str(server._path))
     _wait_until_free(server)
-    assert client(server).call("status")
+    assert make_client(server).call("status")
 
 
 def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
@@ -214,14 +216,14 @@ def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
     service.gate.clear()
     answers: list[dict[str, Any]] = []
     threads = [
-        threading.Thread(target=lambda: answers.append(ask(server, "pair", message="AAAA")))
+        threading.Thread(target=lambda: answers.append(send_request(server, "pair", message="AAAA")))
         for _ in range(control_server.MAX_RELAYED + 3)
     ]
     for thread in threads:
         thread.start()
     _wait_for(lambda: len(answers) == 3)
     assert all("Too many messages" in answer["error"]["message"] for answer in answers)
-    operator = threading.Thread(target=lambda: answers.append(ask(server, "status")))
+    operator = threading.Thread(target=lambda: answers.append(send_request(server, "status")))
     operator.start()
     service.gate.set()
     for thread in (*threads, operator):
@@ -236,7 +238,7 @@ def test_slow_requests_leave_room_for_others(server: ControlServer, service: Ech
     answers: list[dict[str, Any]] = []
 
     def look(verb: str, arguments: dict[str, Any]) -> None:
-        answers.append(ask(server, verb, **arguments))
+        answers.append(send_request(server, verb, **arguments))
 
     threads = [threading.Thread(target=look, args=each) for each in verbs]
     for thread in threads:
@@ -255,7 +257,7 @@ def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer,
     answers: list[dict[str, Any]] = []
 
     def look() -> None:
-        answers.append(ask(server, "status"))
+        answers.append(send_request(server, "status"))
 
     threads = [threading.Thread(target=look) for _ in range(control_server.MAX_CONCURRENT + 1)]
     for thread in threads:
@@ -270,9 +272,7 @@ def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer,
     assert all(answer["ok"] for answer in answers)
 
 
-def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
-    server: ControlServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_incomplete_requests_do_not_block_other_clients(server: ControlServer, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, seconds in (("FAST_READ_TIMEOUT_S", 0.2), ("READ_TIMEOUT_S", 600.0), ("DRAIN_TIMEOUT_S", 600.0)):
         monkeypatch.setattr(control_server, name, seconds)
     with contextlib.ExitStack() as stack:
@@ -280,8 +280,10 @@ def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
         for connection in connections:
             connection.connect(str(server._path))
             connection.sendall(b'{"verb"')
-        assert client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
-        _wait_for(lambda: len(select.select(connections, [], [], 0)[0]) >= len(connections) - control_server.MAX_SLOW_CALLERS)
+        assert make_client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
+        _wait_for(
+            lambda: len(select.select(connections, [], [], 0)[0]) >= len(connections) - control_server.MAX_SLOW_CALLERS
+        )
         answers = [json.loads(connection.recv(65536)) for connection in select.select(connections, [], [], 0)[0]]
     assert len(answers) == len(connections) - control_server.MAX_SLOW_CALLERS
     assert {answer["error"]["code"] for answer in answers} == {"refused"}
@@ -290,7 +292,7 @@ def test_a_user_with_half_sent_lines_keeps_nobody_waiting(
     _wait_for(lambda: slow._value == control_server.MAX_SLOW_CALLERS)
 
 
-def test_a_line_may_come_in_pieces(server: ControlServer) -> None:
+def test_request_line_may_arrive_in_fragments(server: ControlServer) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(10)
         connection.connect(str(server._path))
@@ -301,9 +303,9 @@ def test_a_line_may_come_in_pieces(server: ControlServer) -> None:
 
 
 def test_rate_is_limited(rated: ControlServer) -> None:
-    bucket = rated._buckets[os.getuid(), control_server._Source.OPERATOR]
+    bucket = rated._buckets[os.getuid(), control_server._RequestSource.OPERATOR]
     assert sum(bucket.take(0.0) for _ in range(500)) == 100
-    assert "Too many" in ask(rated, "status")["error"]["message"]
+    assert "Too many" in send_request(rated, "status")["error"]["message"]
     assert bucket.take(0.1)
 
 
@@ -312,11 +314,11 @@ def test_errors_keep_their_type_and_bugs_show_no_traceback(
 ) -> None:
     service.failure = ChecksFailed([Finding("key", "text", "remedy", "field")])
     with pytest.raises(ChecksFailed) as failed:
-        client(server).call("create", settings={})
+        make_client(server).call("create", settings={})
     assert failed.value.findings[0].field == "field"
     service.failure = ZeroDivisionError("secret detail")
     with pytest.raises(RequestRefused) as refused:
-        client(server).call("status")
+        make_client(server).call("status")
     assert "secret" not in str(refused.value)
     assert "secret detail" in caplog.text
 
@@ -324,13 +326,13 @@ def test_errors_keep_their_type_and_bugs_show_no_traceback(
 def test_a_stopping_agent_appears_as_unavailable(server: ControlServer, service: EchoDispatcher) -> None:
     service.failure = LoopEnded("The agent is being stopped.")
     with pytest.raises(AgentUnavailable, match="cut off"):
-        client(server).call("status")
+        make_client(server).call("status")
     service.failure = LoopSilent("The agent's heartbeat had no time.")
     with pytest.raises(AgentUnavailable, match="no time"):
-        client(server).call("status")
+        make_client(server).call("status")
 
 
-def test_findings_of_any_shape_can_be_shown() -> None:
+def test_malformed_findings_can_be_displayed() -> None:
     """Findings may come from the peer, so they are untrusted."""
     odd: dict[str, Any] = {"key": [1], "text": {"a": "x" * 10**4}, "field": 7, "blocking": "no", "more": 1}
     error_json = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
@@ -346,7 +348,7 @@ def test_findings_of_any_shape_can_be_shown() -> None:
             result_from_dict({"ok": False, "error": {**error_json, "findings": junk}})
 
 
-def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: ControlServer, tmp_path: Path) -> None:
+def test_stale_socket_is_replaced_but_a_listening_one_is_not(server: ControlServer, tmp_path: Path) -> None:
     config = AgentConfig(str(tmp_path), str(tmp_path / "agent.sock"), "5.3", node_name="A")
     second = ControlServer(config, EchoDispatcher())
     with pytest.raises(ConfigError, match="Another agent"):
@@ -356,7 +358,7 @@ def test_a_socket_left_behind_is_replaced_and_a_living_one_is_not(server: Contro
     stale.bind(str(tmp_path / "agent.sock"))
     stale.close()
     second.start()
-    assert client(second).call("status")
+    assert make_client(second).call("status")
     second.stop()
     assert not (tmp_path / "agent.sock").exists()
 
@@ -380,21 +382,21 @@ def _wait_for(condition: Any) -> None:
 
 
 @pytest.mark.parametrize("verb", ["pair", "peer"])
-def test_a_flood_from_the_network_leaves_the_operator_his_rate(rated: ControlServer, verb: str) -> None:
+def test_network_flood_does_not_use_up_the_operators_rate_limit(rated: ControlServer, verb: str) -> None:
     _flood(rated, verb, "192.0.2.9")
     for _ in range(20):
-        client(rated).call("status")
+        make_client(rated).call("status")
 
 
 def _flood(server: ControlServer, verb: str, address: str) -> None:
     arguments = {"message": "", **({"address": address} if verb == "peer" else {})}
     burst = int(control_server.BURST)
-    taken = [ask(server, verb, **arguments)["ok"] for _ in range(burst + 20)]
+    taken = [send_request(server, verb, **arguments)["ok"] for _ in range(burst + 20)]
     assert taken == [True] * burst + [False] * 20, "the flood itself is limited"
 
 
 @pytest.mark.parametrize("verb", ["pair", "peer"])
-def test_a_flood_from_the_network_leaves_the_other_gateway_its_rate(rated: ControlServer, verb: str) -> None:
+def test_network_flood_does_not_use_up_the_peers_rate_limit(rated: ControlServer, verb: str) -> None:
     _flood(rated, verb, "192.0.2.9")
     _flood(rated, "peer", "10.9.0.2")
 
@@ -402,13 +404,13 @@ def test_a_flood_from_the_network_leaves_the_other_gateway_its_rate(rated: Contr
 def test_an_oversized_reply_is_refused(server: ControlServer, service: EchoDispatcher) -> None:
     service.reply = {"text": "x" * MAX_LINE}
     with pytest.raises(RequestRefused, match="too long"):
-        client(server).call("status")
+        make_client(server).call("status")
     service.reply = {"text": "x" * (MAX_LINE // 2)}
-    assert len(client(server).call("status")["text"]) == MAX_LINE // 2
+    assert len(make_client(server).call("status")["text"]) == MAX_LINE // 2
 
 
 @pytest.mark.parametrize("verb", ["quarantine", "sweep"])
-def test_a_batch_is_named_as_postgresql_writes_it(verb):
+def test_batch_argument_must_be_a_uuid(verb):
     batch = VERBS[verb].arguments["batch"]
     assert batch.fits("0f8fad5b-d9cb-469f-a165-70867728950e")
     assert batch.fits("0f" * 16)

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.core.node import health_checks
 
 
 @contextmanager
-def answering(server: socket.socket, answer: bytes) -> Iterator[None]:
+def serve_one_connection(server: socket.socket, answer: bytes) -> Iterator[None]:
     """A server that answers one connection."""
     server.listen(1)
 
@@ -38,8 +38,8 @@ def answering(server: socket.socket, answer: bytes) -> Iterator[None]:
 def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
     server = socket.create_server(("127.0.0.1", 0))
     url = f"postgresql+psycopg://user:secret@127.0.0.1:{server.getsockname()[1]}/hotel"
-    with answering(server, answer):
-        is_silent, description = health_checks.database_is_silent(url)
+    with serve_one_connection(server, answer):
+        is_silent, description = health_checks.probe_database(url)
     assert is_silent is silent
     assert "secret" not in description
 
@@ -47,28 +47,28 @@ def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
 def test_a_database_on_a_unix_socket_is_probed(tmp_path: Path) -> None:
     server = socket.socket(socket.AF_UNIX)
     server.bind(str(tmp_path / ".s.PGSQL.5432"))
-    with answering(server, b"N"):
-        assert health_checks.database_is_silent(f"postgresql+psycopg:///hotel?host={tmp_path}") == (False, "it answers")
+    with serve_one_connection(server, b"N"):
+        assert health_checks.probe_database(f"postgresql+psycopg:///hotel?host={tmp_path}") == (False, "it answers")
 
 
-def test_a_closed_database_port_is_silent(tmp_path: Path) -> None:
-    assert health_checks.database_is_silent(f"postgresql+psycopg:///hotel?host={tmp_path}")[0]
-    assert health_checks.database_is_silent("no url at all")[0]
+def test_closed_database_port_fails_the_probe(tmp_path: Path) -> None:
+    assert health_checks.probe_database(f"postgresql+psycopg:///hotel?host={tmp_path}")[0]
+    assert health_checks.probe_database("no url at all")[0]
 
 
-def test_sqlite_is_never_silent() -> None:
-    assert not health_checks.database_is_silent("sqlite:////tmp/x.db")[0]
+def test_sqlite_always_passes_the_database_probe() -> None:
+    assert not health_checks.probe_database("sqlite:////tmp/x.db")[0]
 
 
 def test_low_disk_space_is_detected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    low, description = health_checks.disk_is_low([str(tmp_path)])
+    low, description = health_checks.check_disk_space([str(tmp_path)])
     assert not low
     assert "MB free" in description
     monkeypatch.setattr(health_checks, "MIN_DISK_FREE", 1 << 62)
-    assert health_checks.disk_is_low([str(tmp_path)])[0]
+    assert health_checks.check_disk_space([str(tmp_path)])[0]
 
 
-def test_the_fullest_disk_counts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_disk_check_reports_the_fullest_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     free = {"/state": 900 << 20, "/database": 3 << 20}
 
     def disk_usage(path: str) -> SimpleNamespace:
@@ -77,5 +77,5 @@ def test_the_fullest_disk_counts(monkeypatch: pytest.MonkeyPatch) -> None:
         return SimpleNamespace(free=free[path])
 
     monkeypatch.setattr(health_checks.shutil, "disk_usage", disk_usage)
-    assert health_checks.disk_is_low(["/state", "/database"]) == (True, "3 MB free")
-    assert health_checks.disk_is_low(["/state", "/nobody/may/look"]) == (False, "900 MB free")
+    assert health_checks.check_disk_space(["/state", "/database"]) == (True, "3 MB free")
+    assert health_checks.check_disk_space(["/state", "/nobody/may/look"]) == (False, "900 MB free")

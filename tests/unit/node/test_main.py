@@ -34,7 +34,7 @@ process.main()
     ],
     ids=["typed", "other"],
 )
-def test_an_agent_that_cannot_start_says_why_and_ends(error: str, told: str) -> None:
+def test_agent_that_cannot_start_logs_the_cause_and_exits(error: str, told: str) -> None:
     """Otherwise the agent would run on without a control socket, and look healthy to the service manager."""
     with in_memory() as root:
         config = root / "config.json"

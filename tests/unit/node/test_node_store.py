@@ -164,7 +164,7 @@ def test_old_revisions_are_forgotten(store: NodeStore, monkeypatch: pytest.Monke
     connection.close()
 
 
-def test_leaving_forgets_every_secret(store: NodeStore, path: Path) -> None:
+def test_leaving_the_cluster_deletes_every_secret(store: NodeStore, path: Path) -> None:
     store.save_revision_state(revision_state(), [Key(1, b"FINDME__" * 4)])
     store.set_pairing(PairingState(b"FINDME2_" * 4, 1e9))
     store.forget_cluster()
@@ -209,7 +209,7 @@ def test_first_schema_is_upgraded_with_a_table_for_retired_keys(store: NodeStore
     store.save_revision_state(revision_state(), [KEY])
     store.close()
     column = "ALTER TABLE pairing ADD COLUMN attempts_left INTEGER NOT NULL DEFAULT 5"
-    changed(path, "DROP TABLE retired_key", column, "PRAGMA user_version = 1")
+    execute_sql(path, "DROP TABLE retired_key", column, "PRAGMA user_version = 1")
     again = NodeStore(path)
     again.check_integrity()
     assert again.keys() == (KEY,)
@@ -231,7 +231,9 @@ def test_reserved_term_never_decreases(store: NodeStore, path: Path) -> None:
     again.close()
 
 
-def test_events_are_bounded_newest_first(store: NodeStore, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_events_are_limited_in_number_and_listed_newest_first(
+    store: NodeStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(models, "MAX_EVENTS", 10)
     for number in range(25):
         store.record("kind", "info", f"event {number}", ["because", "x" * 2000])
@@ -297,13 +299,13 @@ def test_same_machine_is_recognised(store: NodeStore) -> None:
     assert store.node_id == node_id
 
 
-def test_another_machine_id_is_a_clone(store: NodeStore) -> None:
+def test_different_machine_id_is_detected_as_a_clone(store: NodeStore) -> None:
     store.identify("machine", MACS)
     assert not store.identify("another", MACS)
     assert store.identify("machine", MACS)  # the checks have changed nothing
 
 
-def test_no_known_network_card_is_a_clone(store: NodeStore) -> None:
+def test_machine_without_a_known_network_card_is_detected_as_a_clone(store: NodeStore) -> None:
     store.identify("machine", MACS)
     assert not store.identify("machine", {"lan0": "02:99:99:99:99:99"})
 
@@ -319,7 +321,7 @@ def test_identity_reset_creates_a_new_node_id(store: NodeStore) -> None:
     assert store.identify("another", MACS)
 
 
-def test_machine_id_of_the_state_directory_goes_first(path: Path) -> None:
+def test_machine_id_in_the_state_directory_takes_precedence(path: Path) -> None:
     path.parent.mkdir()
     system = machine_id(path.parent)
     (path.parent / "machine-id").write_text("lab\n")
@@ -329,7 +331,7 @@ def test_machine_id_of_the_state_directory_goes_first(path: Path) -> None:
 # -- what cannot be trusted -----------------------------------------------------------------------------------
 
 
-def refused(path: Path) -> StoreError:
+def expect_store_error(path: Path) -> StoreError:
     with pytest.raises(StoreError) as error:
         NodeStore(path).revision_state()
     assert error.value.remedy
@@ -339,7 +341,7 @@ def refused(path: Path) -> StoreError:
 def test_file_that_is_no_database_is_refused(path: Path) -> None:
     path.parent.mkdir()
     path.write_bytes(b"this is no database" * 100)
-    assert "damaged" in refused(path).message
+    assert "damaged" in expect_store_error(path).message
 
 
 def test_damaged_pages_are_detected(store: NodeStore, path: Path) -> None:
@@ -349,7 +351,7 @@ def test_damaged_pages_are_detected(store: NodeStore, path: Path) -> None:
     for at in range(4096, len(data), 997):
         data[at] ^= 0xFF
     path.write_bytes(data)
-    assert "damaged" in refused(path).message
+    assert "damaged" in expect_store_error(path).message
 
 
 def test_altered_settings_are_detected(store: NodeStore, path: Path) -> None:
@@ -359,10 +361,10 @@ def test_altered_settings_are_detected(store: NodeStore, path: Path) -> None:
         connection.execute("UPDATE revision_virtual_ip SET address = '10.0.0.66/24' WHERE position = 0")
     connection.close()
     with pytest.raises(StoreError, match="does not match its digest"):
-        _revision_state_of(path)
+        _read_revision_state(path)
 
 
-def _revision_state_of(path: Path) -> None:
+def _read_revision_state(path: Path) -> None:
     store = NodeStore(path)
     try:
         store.revision_state()
@@ -435,10 +437,10 @@ def test_newer_schema_is_refused(path: Path) -> None:
     with sqlite3.connect(path) as connection:
         connection.execute("PRAGMA user_version = 99")
     connection.close()
-    assert "later version" in refused(path).message
+    assert "later version" in expect_store_error(path).message
 
 
-def changed(path: Path, *statements: str) -> Any:
+def execute_sql(path: Path, *statements: str) -> Any:
     """Change a closed node store; return the last statement's first row."""
     with sqlite3.connect(path) as database:
         values = [database.execute(statement).fetchone() for statement in statements]
@@ -454,17 +456,17 @@ def test_schema_upgrade_is_atomic(path: Path, monkeypatch: pytest.MonkeyPatch) -
     store = NodeStore(path)
     store.record("created", "info", "A text")
     store.close()
-    changed(path, "ALTER TABLE event DROP COLUMN node", "DROP TABLE guide_gateway")
+    execute_sql(path, "ALTER TABLE event DROP COLUMN node", "DROP TABLE guide_gateway")
     monkeypatch.setattr(models, "SCHEMA_VERSION", now)
     monkeypatch.setattr(models, "UPGRADES", {earlier: (*upgrade, "power off")})
-    refused(path)
-    assert changed(path, "PRAGMA user_version") == (earlier,)
+    expect_store_error(path)
+    assert execute_sql(path, "PRAGMA user_version") == (earlier,)
     monkeypatch.setattr(models, "UPGRADES", {earlier: upgrade})
     store = NodeStore(path)
     store.check_integrity()
     assert [event["node"] for event in store.events()] == ["A"]
     store.close()
-    assert changed(path, "PRAGMA user_version") == (now,)
+    assert execute_sql(path, "PRAGMA user_version") == (now,)
     NodeStore(path.with_name("new.sqlite")).close()
 
 
@@ -480,7 +482,7 @@ def test_store_path_that_is_no_regular_file_is_refused(path: Path, what: str) ->
         path.symlink_to("/dev/null")
     else:
         path.mkdir()
-    error = refused(path)
+    error = expect_store_error(path)
     assert "cannot be opened" in error.message
     assert "Move it away" in error.remedy
 
@@ -488,11 +490,11 @@ def test_store_path_that_is_no_regular_file_is_refused(path: Path, what: str) ->
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write anywhere")
 def test_unwritable_directory_is_reported(path: Path) -> None:
     path.parent.mkdir(mode=0o500)
-    assert "cannot be opened" in refused(path).message
+    assert "cannot be opened" in expect_store_error(path).message
 
 
 @pytest.mark.parametrize("recipients", [(), ("a@b",), ("a@b", "")])
 def test_list_stored_in_a_text_column_keeps_the_digest(recipients):
     target = Target(name="noc", kind="webhook", address="http://10.0.0.9/", recipients=recipients)
     revision = revisions.draft(None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY)
-    assert records.revision_from_row(records.revision_row(revision)).digest == revision.digest
+    assert records.revision_from_row(records.revision_to_row(revision)).digest == revision.digest

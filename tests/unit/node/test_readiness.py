@@ -27,7 +27,7 @@ from ..gateways import World, without_real_links
 STALE_FILES = Sentence("The other gateway has other files.")
 
 
-class Part(Manager):
+class FakeFeature(Manager):
     """A fake feature whose proofs the test sets."""
 
     def __init__(self, gateway):
@@ -38,7 +38,7 @@ class Part(Manager):
         return self.given
 
 
-def hear(heartbeat):
+def set_peer_role(heartbeat):
     """Tell a gateway its peer's role, as heartbeats would."""
     snapshot = heartbeat.snapshot
 
@@ -55,7 +55,7 @@ def run_job(gateway, name):
     return gateway.jobs()[name][1]()
 
 
-def states(gateway):
+def get_proof_states(gateway):
     return {proof["key"]: proof["state"] for proof in gateway.service.status()["readiness"]["proofs"]}
 
 
@@ -70,7 +70,7 @@ def world(tmp_path, monkeypatch):
     world = World(tmp_path, proofs=True)
     world.form()
     for gateway in (world.a, world.b):
-        hear(gateway.heartbeat)
+        set_peer_role(gateway.heartbeat)
         run_job(gateway, state_disk.JOB)
     for gateway in (world.a, world.b):
         run_job(gateway, readiness.JOB)
@@ -79,8 +79,8 @@ def world(tmp_path, monkeypatch):
 
 
 @pytest.fixture
-def failing(world):
-    Part(world.b).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+def unready_pair(world):
+    FakeFeature(world.b).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
     return world
 
 
@@ -88,18 +88,18 @@ def failing(world):
     ("holds", "observed_at", "state"),
     [(True, 95.0, "proven"), (False, 95.0, "failed"), (True, 60.0, "unknown"), (True, None, "unknown")],
 )
-def test_only_a_recent_success_is_proven(holds, observed_at, state):
+def test_readiness_proof_requires_a_recent_success(holds, observed_at, state):
     assert Proof("part", "Part", holds, "Seen.", observed_at, 30).evaluate("A", 100.0).state == state
 
 
 def test_both_gateways_show_the_same_proofs(world):
-    assert states(world.a) == states(world.b) == {"report": "proven", "state_disk": "proven"}
+    assert get_proof_states(world.a) == get_proof_states(world.b) == {"report": "proven", "state_disk": "proven"}
     assert is_ready(world.a)
 
 
-def test_a_failed_proof_of_the_peer_is_a_reason_that_can_be_translated(failing):
-    run_job(failing.a, readiness.JOB)
-    (reason,) = failing.a.service.status()["readiness"]["reasons"]
+def test_failed_peer_check_gives_a_translatable_reason(unready_pair):
+    run_job(unready_pair.a, readiness.JOB)
+    (reason,) = unready_pair.a.service.status()["readiness"]["reasons"]
     assert reason == f"B: {STALE_FILES}"
     assert reason.values["fault"].key == STALE_FILES.key
 
@@ -113,7 +113,7 @@ DECLARED = {
 }
 
 
-def declare(gateway, **changes):
+def set_declarations(gateway, **changes):
     """Give the agent the declarations of the features that such a configuration starts."""
     config = replace(gateway.config, **changes)
     gateway.agent.get(readiness.ReadinessManager)._config = config
@@ -132,62 +132,62 @@ def declare(gateway, **changes):
         post=pytest.fail,
     )
     register_features(idle)
-    Part(gateway).declarations = lambda: [part for manager in idle.managers for part in manager.declarations()]
+    FakeFeature(gateway).declarations = lambda: [part for manager in idle.managers for part in manager.declarations()]
 
 
 @pytest.mark.parametrize("part", DECLARED)
-def test_a_part_that_only_the_active_gateway_declares_is_not_green(world, part):
+def test_component_declared_only_on_the_active_gateway_fails_readiness(world, part):
     for gateway, ready in ((world.a, False), (world.b, True)):
-        declare(gateway, **DECLARED[part])
+        set_declarations(gateway, **DECLARED[part])
         for reader in (world.a, world.b):
             run_job(reader, readiness.JOB)
             reasons = reader.service.status()["readiness"]["reasons"]
             assert reasons == ([] if ready else [f"Only the active gateway declares these: {part}."])
 
 
-def test_an_upgrade_may_add_and_remove_parts(world):
-    declare(world.b, **DECLARED["Directory portal"])
+def test_readiness_allows_different_components_during_an_upgrade(world):
+    set_declarations(world.b, **DECLARED["Directory portal"])
     run_job(world.a, readiness.JOB)
     assert is_ready(world.a)
-    declare(world.a, firmware_version="5.2", **DECLARED["Service DHCP"])
+    set_declarations(world.a, firmware_version="5.2", **DECLARED["Service DHCP"])
     run_job(world.a, readiness.JOB)
     assert is_ready(world.a)
 
 
-def test_an_old_report_proves_nothing(world, monkeypatch):
+def test_expired_peer_report_does_not_count_for_readiness(world, monkeypatch):
     world.cut = True
     run_job(world.a, readiness.JOB)
     assert is_ready(world.a)
     monkeypatch.setattr(readiness, "boot_time_s", lambda: boot_time_s() + readiness.MAX_REPORT_AGE_S + 1)
-    assert states(world.a) == {"report": "unknown"}
+    assert get_proof_states(world.a) == {"report": "unknown"}
     assert not is_ready(world.a)
 
 
-def test_a_report_from_the_former_role_proves_nothing(world):
+def test_peer_report_from_before_a_role_change_is_ignored(world):
     world.a.service.failover()
-    assert states(world.b) == {"report": "unknown"}
+    assert get_proof_states(world.b) == {"report": "unknown"}
     run_job(world.b, readiness.JOB)
     assert is_ready(world.b)
 
 
 @pytest.mark.parametrize("asked", "AB")
-def test_a_failover_asks_anew_and_is_refused_unless_forced(failing, asked):
-    service = failing.gateways[asked].service
+def test_failover_rechecks_readiness_and_is_refused_unless_forced(unready_pair, asked):
+    service = unready_pair.gateways[asked].service
     with pytest.raises(RequestRefused, match="B: The other gateway has other files"):
         service.failover()
-    assert failing.a.heartbeat.role == "active"
+    assert unready_pair.a.heartbeat.role == "active"
     service.failover(force=True)
-    assert failing.b.heartbeat.role == "active"
+    assert unready_pair.b.heartbeat.role == "active"
 
 
-def test_a_failover_does_not_rest_on_an_earlier_report(world):
+def test_failover_does_not_use_a_cached_peer_report(world):
     world.cut = True
     with pytest.raises(RequestRefused, match="would not work"):
         world.a.service.failover()
 
 
-def test_a_failover_waits_for_a_proof_that_is_on_its_way(world, monkeypatch):
-    part = Part(world.b)
+def test_failover_waits_for_a_pending_readiness_check(world, monkeypatch):
+    part = FakeFeature(world.b)
     part.given = [Proof("files", "Files")]
     monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 60.0)
     monkeypatch.setattr(readiness.time, "sleep", lambda _seconds: part.given.clear())
@@ -196,8 +196,8 @@ def test_a_failover_waits_for_a_proof_that_is_on_its_way(world, monkeypatch):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_a_refusal_names_a_dead_peer_and_nothing_that_follows_from_it(world, monkeypatch, force):
-    Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+def test_failover_refusal_names_only_the_dead_peer(world, monkeypatch, force):
+    FakeFeature(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
     monkeypatch.setattr(
         world.a.agent.get(RenewalManager), "check_handover", lambda: pytest.fail("it would blame the renewal")
     )
@@ -207,30 +207,30 @@ def test_a_refusal_names_a_dead_peer_and_nothing_that_follows_from_it(world, mon
         world.a.service.failover(force=force)
 
 
-def test_maintenance_needs_the_proofs_only_on_the_active_gateway(failing):
+def test_maintenance_requires_readiness_only_on_the_active_gateway(unready_pair):
     with pytest.raises(RequestRefused, match="other files"):
-        failing.a.service.maintenance(True)
-    assert failing.a.service.maintenance(True, force=True)["on"]
-    assert failing.b.service.maintenance(True)["on"]
+        unready_pair.a.service.maintenance(True)
+    assert unready_pair.a.service.maintenance(True, force=True)["on"]
+    assert unready_pair.b.service.maintenance(True)["on"]
 
 
-def test_a_failed_proof_blocks_the_failback(world):
+def test_failed_readiness_check_blocks_the_failback(world):
     blocks = []
     world.a.heartbeat.block_failback = blocks.append
     world.edited("A", preferred=world.b.store.node_id)
     run_job(world.a, "preferred gateway")
-    Part(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
+    FakeFeature(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
     run_job(world.a, "preferred gateway")
     assert blocks[0] == ""
     assert STALE_FILES in blocks[1]
 
 
-def test_a_peer_without_proofs_is_named_and_stops_no_upgrade(failing):
-    del failing.b.agent.rpc.handlers._declarations["proofs"]
-    run_job(failing.a, readiness.JOB)
-    (line,) = failing.a.service.status()["readiness"]["proofs"]
+def test_old_peer_without_readiness_checks_is_reported_and_allows_an_upgrade(unready_pair):
+    del unready_pair.b.agent.rpc.handlers._declarations["proofs"]
+    run_job(unready_pair.a, readiness.JOB)
+    (line,) = unready_pair.a.service.status()["readiness"]["proofs"]
     assert "reports no proofs" in line["text"]
-    assert failing.a.service.failover()["to"] == "B"
+    assert unready_pair.a.service.failover()["to"] == "B"
 
 
 @pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
@@ -248,7 +248,7 @@ def test_a_read_only_state_disk_is_an_alarm_until_a_write_succeeds(world, monkey
         patch.setattr(state_disk.os, "fsync", refuse)
         run_job(world.b, state_disk.JOB)
     assert "state_disk" in [alarm["key"] for alarm in world.b.service.status()["alarms"]]
-    assert states(world.b)["state_disk"] == "failed"
+    assert get_proof_states(world.b)["state_disk"] == "failed"
     run_job(world.b, state_disk.JOB)
     assert "state_disk" not in [alarm["key"] for alarm in world.b.service.status()["alarms"]]
 
@@ -264,14 +264,14 @@ def test_both_gateways_count_all_takeovers_across_a_restart(world):
     assert world.a.store.takeovers.counts() == {}
 
 
-def test_a_routing_fault_of_the_passive_gateway_fails_a_proof(world, monkeypatch):
+def test_routing_fault_on_the_passive_gateway_fails_a_readiness_check(world, monkeypatch):
     fault = {"key": "routing_lan0", "severity": "warning", "text": "It does not forward.", "remedy": ""}
     monkeypatch.setattr(world.b.heartbeat, "alarms", lambda: [fault])
     run_job(world.a, readiness.JOB)
-    assert states(world.a)["routing"] == states(world.b)["routing"] == "failed"
+    assert get_proof_states(world.a)["routing"] == get_proof_states(world.b)["routing"] == "failed"
 
 
-def test_a_gateway_that_dies_during_the_warm_up_is_not_called_slow(world, monkeypatch):
+def test_peer_that_dies_during_failover_preparation_is_not_reported_as_slow(world, monkeypatch):
     snapshot = world.a.heartbeat.snapshot()
 
     def die():
@@ -279,7 +279,7 @@ def test_a_gateway_that_dies_during_the_warm_up_is_not_called_slow(world, monkey
         monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: dead)
         raise RequestRefused("B confirms writes too slowly.")
 
-    Part(world.a).prepare_handover = die
+    FakeFeature(world.a).prepare_handover = die
     with pytest.raises(RequestRefused, match="B is unreachable") as refusal:
         world.a.service.failover()
     assert "when the other gateway is reachable" in refusal.value.remedy

@@ -46,7 +46,7 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def altered(statement: str) -> Callable[[Path], None]:
+def make_alteration(statement: str) -> Callable[[Path], None]:
     def alter(path: Path) -> None:
         with sqlite3.connect(path) as connection:
             connection.execute(statement)
@@ -55,28 +55,28 @@ def altered(statement: str) -> Callable[[Path], None]:
     return alter
 
 
-def truncated(share: float) -> Callable[[Path], None]:
+def make_truncation(share: float) -> Callable[[Path], None]:
     return lambda path: path.write_bytes(path.read_bytes()[: int(path.stat().st_size * share)])
 
 
 @pytest.mark.parametrize(
     "harm",
     [
-        truncated(0.0),
-        truncated(0.5),
-        altered("DELETE FROM cluster_key"),
-        altered("UPDATE cluster_key SET secret = zeroblob(32)"),
-        altered("UPDATE settings_revision SET lease_s = 30"),
-        altered(f"UPDATE reserved_term SET counter = {MAX_TERM + 1}"),
-        altered("UPDATE reserved_term SET counter = -5"),
-        altered("UPDATE identity SET node_id = 'zz'"),
-        altered("DELETE FROM settings_revision"),
-        altered("DROP TABLE reserved_term"),
-        altered("UPDATE peer SET http_port = 70000"),
-        altered("UPDATE peer_mac SET mac = 'zz'"),
-        altered("UPDATE identity_mac SET mac = CAST(x'ff' AS TEXT)"),
-        altered("UPDATE peer SET name = CAST(x'ff' AS TEXT)"),
-        altered("PRAGMA user_version = -1"),
+        make_truncation(0.0),
+        make_truncation(0.5),
+        make_alteration("DELETE FROM cluster_key"),
+        make_alteration("UPDATE cluster_key SET secret = zeroblob(32)"),
+        make_alteration("UPDATE settings_revision SET lease_s = 30"),
+        make_alteration(f"UPDATE reserved_term SET counter = {MAX_TERM + 1}"),
+        make_alteration("UPDATE reserved_term SET counter = -5"),
+        make_alteration("UPDATE identity SET node_id = 'zz'"),
+        make_alteration("DELETE FROM settings_revision"),
+        make_alteration("DROP TABLE reserved_term"),
+        make_alteration("UPDATE peer SET http_port = 70000"),
+        make_alteration("UPDATE peer_mac SET mac = 'zz'"),
+        make_alteration("UPDATE identity_mac SET mac = CAST(x'ff' AS TEXT)"),
+        make_alteration("UPDATE peer SET name = CAST(x'ff' AS TEXT)"),
+        make_alteration("PRAGMA user_version = -1"),
     ],
 )
 def test_any_damage_to_the_store_keeps_the_gateway_out_of_the_cluster(path: Path, harm: Callable[[Path], None]) -> None:
@@ -87,7 +87,7 @@ def test_any_damage_to_the_store_keeps_the_gateway_out_of_the_cluster(path: Path
     assert "stays out" in result.value.message
 
 
-def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
+def test_wrong_value_type_in_any_column_is_detected_as_damage(path: Path) -> None:
     """SQLite stores any value, whatever the column's type."""
     whole = path.read_bytes()
     tried = 0
@@ -110,7 +110,7 @@ def test_a_value_of_another_type_is_damage_wherever_it_is(path: Path) -> None:
     assert tried > 40
 
 
-def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
+def test_every_bit_flip_in_the_store_is_detected_or_harmless(path: Path) -> None:
     """Every bit flip that changes the gateway's identity, shared settings or key is detected."""
     store = NodeStore(path)
     before = (store.node_id, store.revision_state(), store.keys())
@@ -133,7 +133,7 @@ def test_every_bit_that_flips_is_noticed_or_harmless(path: Path) -> None:
 
 
 def test_recovery_mode_reports_the_damage_and_repairs_on_request(path: Path) -> None:
-    truncated(0.5)(path)
+    make_truncation(0.5)(path)
     path.with_name("node.sqlite-wal").write_bytes(b"rest")
     left = threading.Event()
     service = RecoveryDispatcher(str(path.parent), damaged(path, "a test"), left.set)
@@ -154,8 +154,8 @@ def test_recovery_mode_reports_the_damage_and_repairs_on_request(path: Path) -> 
     assert archive_store(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
 
 
-def test_a_store_of_a_later_version_says_what_to_do_and_is_put_aside_on_request(path: Path) -> None:
-    altered(f"PRAGMA user_version = {m.SCHEMA_VERSION + 1}")(path)
+def test_newer_store_reports_a_remedy_and_is_archived_on_request(path: Path) -> None:
+    make_alteration(f"PRAGMA user_version = {m.SCHEMA_VERSION + 1}")(path)
     with pytest.raises(StoreDamaged, match="later version") as refused:
         NodeStore(path)
     assert "Install that version again" in refused.value.remedy

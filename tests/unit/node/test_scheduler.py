@@ -47,7 +47,7 @@ def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
         jobs.stop()
 
 
-class Runs:
+class CountingJob:
     """A fake job function that counts its runs, and can run a callback first."""
 
     def __init__(self, *acts: Any) -> None:
@@ -67,7 +67,7 @@ class Runs:
 
 def test_a_job_woken_while_it_runs_runs_again(jobs: Jobs, monkeypatch: pytest.MonkeyPatch) -> None:
     """The scheduler must not drop that run, or the job would never be scheduled again."""
-    run = Runs(lambda: jobs.wake("x"))
+    run = CountingJob(lambda: jobs.wake("x"))
     counted = threading.Event()
     count = ThreadPoolExecutor._run_job_success
 
@@ -84,8 +84,8 @@ def test_a_job_woken_while_it_runs_runs_again(jobs: Jobs, monkeypatch: pytest.Mo
         counted.set()
 
 
-def test_a_job_that_is_wanted_just_as_it_ends_runs_again(jobs: Jobs) -> None:
-    run = Runs()
+def test_job_woken_just_as_it_ends_runs_again(jobs: Jobs) -> None:
+    run = CountingJob()
     jobs.add_periodic("x", lambda: jobs.wake("x") or 3600.0, run)
     assert run.next()
     assert run.next()
@@ -98,7 +98,7 @@ def test_a_job_whose_interval_cannot_be_read_runs_again(jobs: Jobs, monkeypatch:
     def period_s() -> float:
         raise StoreError("The node store cannot be used: disk I/O error")
 
-    run = Runs()
+    run = CountingJob()
     jobs.add_periodic("x", period_s, run)
     assert run.next()
     assert run.next()
@@ -121,7 +121,7 @@ def test_a_job_that_fails_during_shutdown_is_not_logged(jobs: Jobs, caplog: pyte
     assert caplog.records == []
 
 
-def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
+def test_job_never_runs_concurrently_with_itself(jobs: Jobs) -> None:
     """A job that is re-armed while it waits for a thread is submitted twice."""
     ran: list[bool] = []
 
@@ -129,18 +129,18 @@ def test_a_job_runs_once_at_a_time(jobs: Jobs) -> None:
         jobs._run(jobs._states["x"])
         ran.append(run.done.acquire(blocking=False))
 
-    run = Runs(second_thread)
+    run = CountingJob(second_thread)
     jobs.add_periodic("x", 3600, run)
     assert run.next()
     assert ran == [False]
 
 
-def test_a_step_of_the_clock_keeps_each_jobs_time_and_reads_no_period(
+def test_clock_step_reschedules_jobs_without_reading_their_intervals(
     jobs: Jobs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The heartbeat thread reports the clock step, and must not wait for an interval that is read from disk."""
     reader_threads: list[threading.Thread] = []
-    run = Runs()
+    run = CountingJob()
     clock = SimpleNamespace(now=lambda zone: datetime.now(zone) + timedelta(hours=1))
     monkeypatch.setattr("flask_hsmx_cluster.core.node.scheduler.datetime", clock)
     jobs.add_periodic("x", lambda: reader_threads.append(threading.current_thread()) or 3600.0, run)

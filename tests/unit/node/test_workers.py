@@ -17,7 +17,7 @@ from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication.process import ReplicatorDown, ReplicatorProcess
 
 
-class Linked:
+class FakeWorker:
     """A worker connection with the worker's ends of its sockets. ``answer`` is the reply to the next request."""
 
     def __init__(self) -> None:
@@ -38,10 +38,10 @@ class Linked:
 
 
 @pytest.fixture
-def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[Linked]:
+def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeWorker]:
     for module in (worker_process, worker_module):
         monkeypatch.setattr(module, "LONGEST_LINE", 100_000)
-    linked = Linked()
+    linked = FakeWorker()
     yield linked
     linked.link.stop()
     linked.prompt.close()
@@ -49,7 +49,7 @@ def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[Linked]:
     linked.line._socket.close()
 
 
-def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked: Linked) -> None:
+def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked: FakeWorker) -> None:
     for size, fits in ((200_000, False), (10, True)):
         thread = linked.answer_once(ok=True, result={"rows": "x" * size})
         if fits:
@@ -60,7 +60,7 @@ def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked:
         thread.join()
 
 
-def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: Linked) -> None:
+def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: FakeWorker) -> None:
     with pytest.raises(RequestRefused, match="too large"):
         linked.link.ask("make", request="x" * 200_000)
     thread = linked.answer_once(ok=True, result={"made": True})
@@ -68,7 +68,7 @@ def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: Li
     thread.join()
 
 
-def test_a_broken_worker_socket_restarts_the_worker(linked: Linked) -> None:
+def test_a_broken_worker_socket_restarts_the_worker(linked: FakeWorker) -> None:
     def flood() -> None:
         linked.line.read()
         with suppress(OSError):  # the agent stops reading before the end

@@ -27,7 +27,7 @@ NEXT = Key(2, b"n" * 32)
 OTHER = Key(1, b"o" * 32)
 
 
-def refused(receiver: Receiver, data: bytes, *keys: Key) -> SealProblem:
+def expect_refusal(receiver: Receiver, data: bytes, *keys: Key) -> SealProblem:
     with pytest.raises(SealRefused) as error:
         receiver.open_request(data, keys or (KEY,))
     return error.value.refusal
@@ -46,7 +46,7 @@ def test_a_replay_is_refused() -> None:
     receiver = Receiver(B)
     data, _ = seal_request(KEY, A, B, receiver.incarnation, b"fail over")
     receiver.open_request(data, (KEY,))
-    assert refused(receiver, data) is SealProblem.REPLAY
+    assert expect_refusal(receiver, data) is SealProblem.REPLAY
 
 
 def test_a_restarted_receiver_challenges_old_requests_with_its_incarnation() -> None:
@@ -81,10 +81,10 @@ def test_the_replay_cache_is_bounded_and_still_refuses_replays(monkeypatch: pyte
 def test_wrong_keys_and_wrong_nodes_are_refused() -> None:
     receiver = Receiver(B)
     incarnation = receiver.incarnation
-    assert refused(receiver, seal_request(OTHER, A, B, incarnation, b"x")[0]) is SealProblem.BAD_SIGNATURE
-    assert refused(receiver, seal_request(NEXT, A, B, incarnation, b"x")[0]) is SealProblem.UNKNOWN_KEY
-    assert refused(receiver, seal_request(KEY, A, C, incarnation, b"x")[0]) is SealProblem.STRANGER
-    assert refused(receiver, seal_request(KEY, B, B, incarnation, b"x")[0]) is SealProblem.STRANGER
+    assert expect_refusal(receiver, seal_request(OTHER, A, B, incarnation, b"x")[0]) is SealProblem.BAD_SIGNATURE
+    assert expect_refusal(receiver, seal_request(NEXT, A, B, incarnation, b"x")[0]) is SealProblem.UNKNOWN_KEY
+    assert expect_refusal(receiver, seal_request(KEY, A, C, incarnation, b"x")[0]) is SealProblem.STRANGER
+    assert expect_refusal(receiver, seal_request(KEY, B, B, incarnation, b"x")[0]) is SealProblem.STRANGER
     data, _ = seal_request(NEXT, A, B, incarnation, b"x")
     assert receiver.open_request(data, (KEY, NEXT)).key == NEXT
 
@@ -99,7 +99,7 @@ def test_a_reply_is_valid_for_its_own_request_only() -> None:
     assert error.value.refusal is SealProblem.WRONG_ANSWER
     with pytest.raises(SealRefused):
         open_answer(first, asked_first)  # a reflected request is not a valid answer
-    assert refused(receiver, answer) is SealProblem.MALFORMED
+    assert expect_refusal(receiver, answer) is SealProblem.MALFORMED
     assert open_answer(answer, asked_first) == b"yes"
 
 
@@ -113,8 +113,8 @@ def test_a_challenge_cannot_be_forged() -> None:
 
 
 @given(st.binary(max_size=400))
-def test_garbage_is_malformed(data: bytes) -> None:
-    assert refused(Receiver(B), data) in (SealProblem.MALFORMED, SealProblem.VERSION)
+def test_garbage_message_is_refused_as_malformed(data: bytes) -> None:
+    assert expect_refusal(Receiver(B), data) in (SealProblem.MALFORMED, SealProblem.VERSION)
     _, sent = seal_request(KEY, A, B, NO_INCARNATION, b"x")
     with pytest.raises(SealRefused):
         open_answer(data, sent)
@@ -135,6 +135,6 @@ def test_truncated_and_oversized_messages_are_refused() -> None:
     receiver = Receiver(B)
     message, _ = seal_request(KEY, A, B, receiver.incarnation, b"payload")
     for length in range(len(message)):
-        refused(receiver, message[:length])
-    assert refused(receiver, message + b"x") is SealProblem.BAD_SIGNATURE
-    assert refused(receiver, message + bytes(MAX_MESSAGE)) is SealProblem.MALFORMED
+        expect_refusal(receiver, message[:length])
+    assert expect_refusal(receiver, message + b"x") is SealProblem.BAD_SIGNATURE
+    assert expect_refusal(receiver, message + bytes(MAX_MESSAGE)) is SealProblem.MALFORMED

@@ -75,7 +75,7 @@ def test_a_request_is_sent_from_the_routes_local_address(server: Server) -> None
     assert b"Content-Type: application/octet-stream" in head
 
 
-def test_the_next_route_is_tried(server: Server) -> None:
+def test_next_route_is_tried_after_a_failure(server: Server) -> None:
     absent = PeerRoute("192.0.2.77", "127.0.0.2")  # this local address is not configured
     assert post([DEAD, absent, GOOD], server.port, "/", b"body", 2) == b"hello"
 

@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, Wor
 from flask_hsmx_cluster.core.rpc.schema import Components
 from flask_hsmx_cluster.core.values import between, keeps_unknown_keys, max_length, named
 from flask_hsmx_cluster.errors import RequestRefused
-from tests.support.declarations import declarations, import_package
+from tests.support.declarations import import_package, list_request_classes
 
 
 @named("Lamp")
@@ -84,7 +84,7 @@ def test_the_schema_has_the_declared_bounds():
     }
 
 
-def handlers():
+def find_handlers():
     """Yield each handler of the package with the request that it is marked for."""
     for module in import_package():
         classes = [item for item in vars(module).values() if getattr(item, "__module__", "") == module.__name__]
@@ -94,18 +94,18 @@ def handlers():
 
 def test_each_handler_takes_the_request_that_it_handles():
     """mypy checks the reply of a handler, but cannot check this."""
-    for method, declaration in handlers():
+    for method, declaration in find_handlers():
         for name, hint in get_type_hints(method).items():
             assert name == "return" or issubclass(declaration, hint), method.__qualname__
 
 
 @pytest.mark.parametrize("channel", [ControlRequest, PeerRequest])
 def test_each_request_has_a_handler_and_a_wire_name_of_its_own(channel):
-    assert set(declarations(channel)) <= {declaration for _, declaration in handlers()}
-    assert max(Counter(declaration.wire_name for declaration in declarations(channel)).values()) == 1
+    assert set(list_request_classes(channel)) <= {declaration for _, declaration in find_handlers()}
+    assert max(Counter(declaration.wire_name for declaration in list_request_classes(channel)).values()) == 1
 
 
 @pytest.mark.parametrize("channel", [ControlRequest, PeerRequest, WorkerRequest])
-def test_no_argument_hides_a_member_of_the_request(channel):
-    for declaration in declarations(channel):
+def test_no_argument_shadows_an_attribute_of_the_request_class(channel):
+    for declaration in list_request_classes(channel):
         assert not arguments_of(declaration).keys() & set(dir(channel)), declaration

@@ -52,14 +52,14 @@ def test_file_writable_by_others_is_ignored(
 @as_root
 @pytest.mark.usefixtures("saved")
 @pytest.mark.parametrize("names", [[LAST_GOOD], ["."], [".", LAST_GOOD]])
-def test_an_agent_of_root_ignores_what_another_user_owns(tmp_path: Path, names: list[str]) -> None:
+def test_root_agent_ignores_a_config_owned_by_another_user(tmp_path: Path, names: list[str]) -> None:
     for name in names:
         os.chown(tmp_path / name, STRANGER, -1)
     assert read_saved(tmp_path) is None
 
 
 @as_root
-def test_a_command_of_root_reads_only_the_file_of_the_directorys_owner(saved: AppConfig, tmp_path: Path) -> None:
+def test_root_command_reads_only_a_file_owned_by_the_directory_owner(saved: AppConfig, tmp_path: Path) -> None:
     os.chown(tmp_path / LAST_GOOD, STRANGER, -1)
     assert read_saved(tmp_path, to_run=False) is None
     os.chown(tmp_path, STRANGER, -1)

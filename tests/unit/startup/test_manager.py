@@ -27,7 +27,7 @@ sys.exit(3)
 
 
 @dataclass
-class Agent:
+class FakeAgent:
     """The manager with a fake agent."""
 
     directory: Path
@@ -71,24 +71,24 @@ class Agent:
 
 
 @pytest.fixture
-def agent(tmp_path: Path) -> Agent:
-    return Agent(tmp_path)
+def agent(tmp_path: Path) -> FakeAgent:
+    return FakeAgent(tmp_path)
 
 
-def test_the_alarm_has_the_latest_cause_and_names_the_guard(agent: Agent) -> None:
+def test_app_load_alarm_shows_the_latest_cause_and_suggests_may_write(agent: FakeAgent) -> None:
     assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
     agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
     assert list(agent.alarms()) == ["app_writes_at_start"]
     assert "may_write" in agent.alarms()["app_writes_at_start"]
 
 
-def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Agent) -> None:
+def test_a_loader_that_ends_without_a_report_is_a_failure(agent: FakeAgent) -> None:
     agent.report.write_text("")
     agent.attempt()
     assert "ended with status 3" in agent.alarms()["app_not_loaded"]
 
 
-def test_retry_interval_grows_up_to_a_limit(agent: Agent) -> None:
+def test_retry_interval_grows_up_to_a_limit(agent: FakeAgent) -> None:
     intervals = []
     for _ in range(5):
         agent.attempt(Report(failure=Failure("broken")))
@@ -96,7 +96,7 @@ def test_retry_interval_grows_up_to_a_limit(agent: Agent) -> None:
     assert intervals == [4, 8, 16, 30, 30]
 
 
-def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: Agent) -> None:
+def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: FakeAgent) -> None:
     agent.attempt(Report(agent.running))
     agent.manager.stop()
     assert not agent.alarms()
@@ -104,7 +104,7 @@ def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: Agent) -> No
     assert take_next(agent.directory) is None
 
 
-def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent) -> None:
+def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: FakeAgent) -> None:
     agent.manager.advance()
     agent.now += MIN_LOAD_TIMEOUT_S
     agent.attempt()
@@ -118,7 +118,7 @@ def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent)
 
 @pytest.mark.parametrize("systemd", [True, False])
 def test_changed_configuration_is_passed_to_the_next_agent(
-    agent: Agent, systemd: bool, monkeypatch: pytest.MonkeyPatch
+    agent: FakeAgent, systemd: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started = []
     monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
@@ -131,7 +131,7 @@ def test_changed_configuration_is_passed_to_the_next_agent(
     assert started == ([] if systemd else [sys.executable])
 
 
-def test_restart_waits_while_the_addresses_could_be_lost(agent: Agent) -> None:
+def test_restart_waits_while_the_addresses_could_be_lost(agent: FakeAgent) -> None:
     agent.peer_role = "unknown"
     agent.attempt(Report(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]

@@ -45,25 +45,25 @@ class Translator:
     def gettext(self, text: str, /, **values: object) -> str:
         """Return a text or a :class:`~.sentence.Sentence` in this language, with ``%(name)s`` filled in."""
         if isinstance(text, Sentence):
-            values = {name: self._localised(name, value) for name, value in text.values.items()}
-            return self.template(text.key) % self.filled(**values)
-        return self.template(text) % self.filled(**values) if values else self.template(text)
+            values = {name: self._localise_value(name, value) for name, value in text.values.items()}
+            return self.template(text.key) % self.translate_values(**values)
+        return self.template(text) % self.translate_values(**values) if values else self.template(text)
 
     def ngettext(self, one: str, many: str, count: int, /, **values: object) -> str:
         """Return the singular or plural text for a count, which fills ``%(n)s`` or the host layout's ``%(num)d``."""
-        found = english = one if count == 1 else many
+        text = english = one if count == 1 else many
         if self.host:
-            found = self.host().ngettext(one, many, count)
-        if found == english and (forms := self._messages().get(one, ()))[1:]:
-            found = forms[count > 1 if self.language.startswith("fr") else count != 1]
-        return found % self.filled(**{"n": self.number(count), "num": count, **values})
+            text = self.host().ngettext(one, many, count)
+        if text == english and (forms := self._get_messages().get(one, ()))[1:]:
+            text = forms[count > 1 if self.language.startswith("fr") else count != 1]
+        return text % self.translate_values(**{"n": self.number(count), "num": count, **values})
 
     def template(self, key: str) -> str:
         """Return the translation of a key, with its placeholders."""
         translation: str = self.host().gettext(key) if self.host and key else key  # "" would find the catalog's header
-        return translation if translation != key else self._messages().get(key, (key,))[0]
+        return translation if translation != key else self._get_messages().get(key, (key,))[0]
 
-    def filled(self, /, **values: object) -> dict[str, object]:
+    def translate_values(self, /, **values: object) -> dict[str, object]:
         """Return the placeholder values, with each :class:`.Sentence` among them translated."""
         return {name: self.gettext(value) if isinstance(value, Sentence) else value for name, value in values.items()}
 
@@ -85,13 +85,13 @@ class Translator:
             return format_date(when.date(), skeleton, locale)
         return ", ".join(filter(None, [skeleton and format_skeleton(skeleton, when, locale=locale), time]))
 
-    def _localised(self, name: str, value: str) -> str:
+    def _localise_value(self, name: str, value: str) -> str:
         """Format a placeholder value with this language's separators. In German, "1,200" would mean 1.2."""
         if len(value) < 20 and (_COUNT.fullmatch(value) or (name == "seconds" and _SECONDS.fullmatch(value))):
             return self.number(Decimal(value.replace(",", "")), len(value.partition(".")[2]))
         return value
 
-    def _messages(self) -> dict[str, tuple[str, ...]]:
+    def _get_messages(self) -> dict[str, tuple[str, ...]]:
         return messages(self.language.partition("_")[0])
 
 
@@ -104,9 +104,13 @@ def messages(language: str) -> dict[str, tuple[str, ...]]:
     from babel.messages.pofile import read_po
 
     with path.open("rb") as file:
-        entries = [(_forms(message.id), _forms(message.string)) for message in read_po(file) if not message.fuzzy]
+        entries = [
+            (_list_plural_forms(message.id), _list_plural_forms(message.string))
+            for message in read_po(file)
+            if not message.fuzzy
+        ]
     return {keys[0]: forms for keys, forms in entries if keys[0] and all(forms)}
 
 
-def _forms(text: Any) -> tuple[str, ...]:
+def _list_plural_forms(text: Any) -> tuple[str, ...]:
     return (text,) if isinstance(text, str) else tuple(text)
