@@ -81,7 +81,8 @@ add counter {TABLE} sent_{permit.session}
 add counter {TABLE} received_{permit.session}
 add rule {TABLE} limits ip saddr {permit.address} limit rate over {permit.kbit * 125} bytes/second drop
 add rule {TABLE} limits ip saddr {permit.address} counter name sent_{permit.session}
-add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} meta priority set {permit.queue}
+add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} \
+meta priority set {permit.queue}
 """
             for permit in permits
         )
@@ -99,16 +100,16 @@ def list_rules(port: str) -> str:
 
 def take_counters() -> dict[str, int]:
     """Return the bytes by counter and set them to 0 in the same step, so that none is counted twice."""
-    return _parse_counters("reset")
+    return _query_counters("reset")
 
 
 def drop_counters(but_of: Collection[str]) -> None:
     """Remove the counters of all sessions but these."""
-    if over := [name for name in _parse_counters("list") if name.partition("_")[2] not in but_of]:
+    if over := [name for name in _query_counters("list") if name.partition("_")[2] not in but_of]:
         _run("nft", "-f", "-", stdin="".join(f"delete counter {TABLE} {name}\n" for name in over))
 
 
-def _parse_counters(verb: str) -> dict[str, int]:
+def _query_counters(verb: str) -> dict[str, int]:
     listing = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
     return {item["counter"]["name"]: item["counter"]["bytes"] for item in listing if "counter" in item}
 
