@@ -79,7 +79,7 @@ MI = 1024 * 1024
             f"{probe.SOCKET_TIMEOUT_S:.0f} s per step, {looking.TOTAL_TIMEOUT_S} s in total, "
             f"{looking.MAX_MEMORY_BYTES // MI} ",
         ),
-        ("`/health`", f"every {monitoring.FRESH_S} s"),
+        ("`/health`", f"every {monitoring.MAX_STATUS_AGE_S} s"),
         ("Settings revision", f"{revisions.MAX_LINEAGE} ancestors"),
         (
             "News",
