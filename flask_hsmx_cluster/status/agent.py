@@ -1,4 +1,4 @@
-"""Adds to the status which alarm follows from which, and the step that helps most."""
+"""Adds each alarm's root cause, and the advised next step, to the status."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ..core.node.manager import Manager
 from ..core.node.status import StatusReporter
 from ..pppoe import api as pppoe_api
 from ..services import api as services_api
-from .alarm_causes import AlarmContext, fold
+from .alarm_causes import AlarmContext, assign_root_causes
 from .next_step import next_step
 
 
@@ -32,7 +32,7 @@ class Diagnosis(Manager):
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
         }
-        return fold(alarms, context)
+        return assign_root_causes(alarms, context)
 
     def amend_status(self, status: Status) -> None:
         status["next_step"] = next_step(status)
