@@ -13,7 +13,7 @@ _DNSMASQ = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null"
 _FORWARDS = ["/bin/grep", "-qx", "1", "/proc/sys/net/ipv4/ip_forward"]
 
 
-def configuration(site: Site) -> dict[str, Any]:
+def build_cluster_config(site: Site) -> dict[str, Any]:
     """Return keys of the app's configuration."""
     dns = [*_DNSMASQ, "--no-resolv", "--no-hosts", "--local-service", f"--server={site.resolver}"]
     dhcp = [
@@ -43,7 +43,7 @@ def configuration(site: Site) -> dict[str, Any]:
         ],
         "HSMX_CLUSTER_GUEST_CHECKS": [
             {"kind": "portal", "ask": "/welcome", "runs_on": "both", **each},
-            # The passive gateway runs no DHCP and has no uplink. A command shows whether it would do better.
+            # The passive gateway has no DHCP server or uplink to check. A command tests whether it would do better.
             {"kind": "dhcp", "command": [*dhcp, "--test"], **each},
             {"kind": "dns", "ask": site.probe_name, "command": [*dns, "--test"], **each},
             {"kind": "uplink", "ask": site.probe_host, "command": _FORWARDS, **each},
