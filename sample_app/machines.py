@@ -19,14 +19,14 @@ from .portal.site import Site
 
 APP = "sample_app.firmware:create_app"
 
-#: The network daemon's user; like the agent's and the web app's, one that no Debian machine has.
+#: The network daemon's user id. Like those of the agent and the web app, it is unused on Debian.
 NETWORK_UID = 61003
 
 
 _FIRST_REQUEST = "import urllib.request; urllib.request.urlopen('http://127.0.0.1/login').read()"
 
 
-def _addresses(gateway: Gateway) -> str:
+def _list_link_addresses(gateway: Gateway) -> str:
     """Return a gateway's addresses on the links, for the other one's firewall."""
     kinds = {"sync0": "sync", "backup0": "backup", "lan0": "service"}
     return ",".join(
@@ -47,14 +47,14 @@ class Machines:
     def __init__(self, lab: Lab, portal: bool = False) -> None:
         self.lab = lab
         self.internet = Internet(lab) if portal else None
-        #: Who surfs, after :meth:`check_in`.
+        #: The simulated hotel guest, after :meth:`check_in`.
         self.guest: Guest | None = None
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
         for gateway in lab.gateways:
             gateway.environment |= {
                 "HSMX_CLUSTER_NODE_NAME": f"Gateway {gateway.name.upper()}",
                 "FIRMWARE_SERVICES": "yes",
-                "FIRMWARE_OTHER_GATEWAY": _addresses(lab.other(gateway)),
+                "FIRMWARE_OTHER_GATEWAY": _list_link_addresses(lab.other(gateway)),
                 "FIRMWARE_STATE_DIR": str(gateway.directory / "home" / "firmware"),
                 "FIRMWARE_NETWORK_RESULT": str(self._report(gateway)),
                 "HSMX_CLUSTER_STATE_DIR": str(gateway.state),
@@ -64,7 +64,9 @@ class Machines:
                 gateway.declare_files(portal=[], **({"leases": []} if portal else {}))
                 gateway.environment["FIRMWARE_PORTAL_DIR"] = str(gateway.files / "portal")
             if self.internet:
-                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(asdict(self._site(gateway, self.internet)))
+                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(
+                    asdict(self._configure_portal(gateway, self.internet))
+                )
             folder = self._report(gateway).parent
             folder.mkdir(mode=0o750)
             os.chown(folder, NETWORK_UID, GROUP)
@@ -88,7 +90,7 @@ class Machines:
         return guest
 
     def power_on(self, gateway: Gateway) -> float:
-        """Boot a gateway that was off; return when its cables had power, monotonic seconds."""
+        """Boot a gateway that was off, and return the monotonic time at which its links came up."""
         at = self.lab.faults.power_on(gateway)
         self._start_daemon(gateway)
         return at
@@ -108,7 +110,7 @@ class Machines:
             daemon.wait()
         self._daemons.clear()
 
-    def _site(self, gateway: Gateway, internet: Internet) -> Site:
+    def _configure_portal(self, gateway: Gateway, internet: Internet) -> Site:
         outside = self.lab.outside
         leases = gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(

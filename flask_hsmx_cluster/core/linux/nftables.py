@@ -53,22 +53,22 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     return done.stdout
 
 
-def replacement(name: str, body: str) -> str:
+def build_replace_script(name: str, body: str) -> str:
     """Return a script that replaces an ``inet`` table in one transaction.
 
     :param body: its chains; empty: the table is removed.
     """
     table = f"table inet {name}"
-    # Declared first, so that there is always one to delete.
+    # The table is declared first, so that deleting it never fails.
     return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
 
 
 def replace_table(name: str, body: str) -> None:
-    """Replace or remove a table (see :func:`replacement`).
+    """Replace or remove a table (see :func:`build_replace_script`).
 
     :raises ToolFailed: the kernel refused; nothing has changed.
     """
-    run("nft", "-f", "-", stdin=replacement(name, body))
+    run("nft", "-f", "-", stdin=build_replace_script(name, body))
 
 
 def listed(name: str) -> str:

@@ -10,11 +10,11 @@ from sqlalchemy.orm import Session
 
 from ... import models as m
 from ..health.status import MAX_GATEWAYS
-from .records import exists, optional_rows
+from .records import read_optional_rows, table_exists
 
 
 class TakeoverCounts:
-    """The counts of this cluster.
+    """The number of takeovers of each gateway in this cluster.
 
     :param session: opens a transaction of the node store.
     """
@@ -28,7 +28,7 @@ class TakeoverCounts:
         if self._counts is None:
             with self._session() as session:
                 self._counts = {
-                    node: count for node, count in optional_rows(session, m.TAKEOVERS) if type(count) is int
+                    node: count for node, count in read_optional_rows(session, m.TAKEOVERS) if type(count) is int
                 }
         return self._counts
 
@@ -37,7 +37,7 @@ class TakeoverCounts:
         self.merge({node_id: self.counts().get(node_id, 0) + 1})
 
     def merge(self, reported: Mapping[str, int]) -> None:
-        """Keep each count that is higher than the known one. If the write fails, it is kept in memory."""
+        """Adopt each count that is higher than the stored one. If the write fails, the count is kept in memory."""
         if all(count <= self.counts().get(node, 0) for node, count in reported.items()):
             return
         with self._session() as session:
@@ -50,6 +50,6 @@ class TakeoverCounts:
 
     def forget(self, session: Session) -> None:
         """Reset the counts when the gateway leaves its cluster."""
-        if exists(session, m.TAKEOVERS):
+        if table_exists(session, m.TAKEOVERS):
             session.execute(delete(m.TAKEOVERS))
         self._counts = {}

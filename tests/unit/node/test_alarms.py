@@ -15,8 +15,8 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
 
     def at(now: float, *keys: str) -> list[float]:
         ages.update([Alarm(key, "warning", str(now)) for key in keys], now)
-        shown = {alarm["key"]: alarm["since_s"] for alarm in ages.as_dicts(now)}
-        return [shown[key] for key in sorted(shown)]
+        ages_by_key = {alarm["key"]: alarm["since_s"] for alarm in ages.as_dicts(now)}
+        return [ages_by_key[key] for key in sorted(ages_by_key)]
 
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
 
@@ -29,9 +29,7 @@ def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
     assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
-def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_gateway_replaced_alarm_age_starts_at_the_replacement(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     now = world.b.agent.membership.started_at + 86400
     for module in (manager, membership):
         monkeypatch.setattr(module, "boot_time_s", lambda: now)
@@ -39,21 +37,21 @@ def test_the_age_of_the_replaced_alarm_counts_from_the_replacement(
     world.b.service.status()
     now += 7
     status = world.b.service.status()
-    assert {one["key"]: one["since_s"] for one in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
+    assert {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}["replaced"] == status["node"]["since_s"] == 7
 
 
 def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
-    hand = ArbiterClient(None)
-    hand.seen(False, "away")
-    hand.since = -1.0
-    hand.seen(None, "its process is started again")
-    hand.seen(False, "away")
-    assert hand.since == -1.0
-    hand.seen(True, "")
-    assert hand.since > 0
+    client = ArbiterClient(None)
+    client.seen(False, "away")
+    client.since = -1.0
+    client.seen(None, "its process is started again")
+    client.seen(False, "away")
+    assert client.since == -1.0
+    client.seen(True, "")
+    assert client.since > 0
 
 
-def test_the_alarm_job_takes_no_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alarm_job_takes_no_heartbeat_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.b.agent.cluster.withdraw()
     monkeypatch.setattr(world.b.heartbeat, "alarms", list)
     monkeypatch.setattr(world.b.heartbeat, "snapshot", None)
