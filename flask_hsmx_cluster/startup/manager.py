@@ -16,7 +16,7 @@ from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 
 POLL_INTERVAL_S = 1.0
-#: The pause after a failed attempt doubles between these, s.
+#: The retry interval doubles from the minimum to the maximum, s.
 MIN_RETRY_INTERVAL_S = 2.0
 MAX_RETRY_INTERVAL_S = 30.0
 #: A loader is killed after this time, s. It doubles each time, because the app may be running a long migration.
@@ -27,7 +27,7 @@ DONE_INTERVAL_S = 86400.0
 
 
 class StartupManager(Manager):
-    """Exists only in an agent that started without the app.
+    """Retries loading the host's app, in an agent that had to start without it.
 
     :param running: the configuration that this agent has.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
@@ -64,7 +64,7 @@ class StartupManager(Manager):
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
         if self._loader is not None:
-            self._collect(self._loader)
+            self._collect_report(self._loader)
         elif self._loaded is None:
             self._start_loader()
         if self._loaded is None:
@@ -90,7 +90,7 @@ class StartupManager(Manager):
 
     def alarms(self) -> Iterator[Alarm]:
         if self._loaded is None:
-            yield _not_loaded_alarm(self._failure)
+            yield _build_not_loaded_alarm(self._failure)
         elif (refusal := self._restart_refusal) is not None:
             yield Alarm(
                 "app_changed",
@@ -106,7 +106,7 @@ class StartupManager(Manager):
             return
         summary = self._get_summary()
         if summary["node"]["role"] == "active" and summary["peer"] and summary["peer"]["role"] == "unknown":
-            # The addresses would last only one ordinary lease.
+            # A restart now would keep the addresses for only one ordinary lease.
             raise PeerUnavailable(Sentence("The other gateway is unreachable."))
         self._restart()
         self._restarting = True
@@ -128,22 +128,22 @@ class StartupManager(Manager):
     def _back_off(self) -> None:
         self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
 
-    def _collect(self, loader: Loader) -> None:
+    def _collect_report(self, loader: Loader) -> None:
         if (report := loader.poll()) is not None:
             self._loader = None
-            self._accept(report)
+            self._accept_config(report)
         elif not self._killed and self._clock() >= self._kill_at:
             loader.kill()
             self._killed = True
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
-    def _accept(self, report: Report) -> None:
+    def _accept_config(self, report: Report) -> None:
         self._loaded = report.config
         self._failure = None if self._killed else report.failure
 
 
-def _not_loaded_alarm(failure: Failure | None) -> Alarm:
-    """Return the alarm for a failure; with None, for an app that is slow or hangs."""
+def _build_not_loaded_alarm(failure: Failure | None) -> Alarm:
+    """Return the alarm for an app that failed to load. A failure of None means that the app is slow or hangs."""
     if failure is None:
         return Alarm(
             "app_not_loaded",

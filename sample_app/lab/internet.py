@@ -48,15 +48,15 @@ class _Pages(BaseHTTPRequestHandler):
             super().handle()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Log nothing."""
 
 
 class _Site(ThreadingHTTPServer):
-    server_bind = TCPServer.server_bind  # without looking its own name up
+    server_bind = TCPServer.server_bind  # skip the lookup of the server's own host name
 
 
 class Internet:
-    """Serves from the moment it is made until ``close``."""
+    """A simulated internet with a web server and a RADIUS accounting server. It runs until ``close``."""
 
     def __init__(self, lab: Lab) -> None:
         self.secret = secrets.token_hex(8)
@@ -94,7 +94,7 @@ class Internet:
     def _account(self, request: bytes, sender: str) -> bytes:
         body = request[20:]
         attributes = {}
-        if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
+        if request != radius.build_packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
             return b""
         while body:
             attributes[body[0]] = body[2 : body[1]]
@@ -113,4 +113,4 @@ class Internet:
                 ),
             )
         )
-        return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)
+        return radius.build_packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

@@ -29,53 +29,55 @@ SHOWN = {
 ENGLISH = re.compile(r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/rest_input|^web/(api|access)")
 
 
-def placeholders(text):
+def find_placeholders(text):
     return set(re.findall(r"%\(\w+\)[sd]|\{\w+\}", text))
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
 def test_a_catalog_has_all_texts_and_no_others(language):
     wanted = {forms[0] for forms in texts()}
-    found = messages(language).keys()
-    assert not wanted - found, UPDATE
-    assert not found - wanted, UPDATE
+    catalog_keys = messages(language).keys()
+    assert not wanted - catalog_keys, UPDATE
+    assert not catalog_keys - wanted, UPDATE
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
-def test_a_translation_takes_the_values_of_its_text(language):
+def test_translation_has_the_same_placeholders_as_its_source(language):
     for forms in texts():
-        found = messages(language)[forms[0]]
-        assert len(found) == len(forms) and placeholders(found[-1]) == placeholders(forms[-1]), forms
-        assert placeholders(found[0]) <= placeholders("".join(forms)), forms
+        translated = messages(language)[forms[0]]
+        assert len(translated) == len(forms) and find_placeholders(translated[-1]) == find_placeholders(forms[-1]), (
+            forms
+        )
+        assert find_placeholders(translated[0]) <= find_placeholders("".join(forms)), forms
         if "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", forms[0]):
-            assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(found)), forms
+            assert "%" not in re.sub(r"%\(\w+\)[sd]|%%", "", " ".join(translated)), forms
 
 
-def test_alarms_events_and_errors_have_marked_texts():
+def test_alarm_event_and_error_texts_are_marked_for_translation():
     bare = []
     for path in PACKAGE.rglob("*.py"):
         name = str(path.relative_to(PACKAGE))
         for called, call in () if ENGLISH.search(name) else calls(path):
-            shown = [call.args[index] for index in SHOWN.get(called, ()) if index < len(call.args)]
+            text_arguments = [call.args[index] for index in SHOWN.get(called, ()) if index < len(call.args)]
             keys = call.args[: MARKERS.get(called, 0)]
-            if any(isinstance(text, ast.JoinedStr) for text in shown + keys) or any(
-                " " in literal for text in shown for literal in literals(text)
+            if any(isinstance(text, ast.JoinedStr) for text in text_arguments + keys) or any(
+                " " in literal for text in text_arguments for literal in literals(text)
             ):
                 bare.append(f"{name}:{call.lineno}")
     assert not bare
 
 
-def test_templates_have_no_unmarked_words():
+def test_template_texts_are_marked_for_translation():
     bare = {}
     for path in PACKAGE.rglob("*.html"):
         html = "".join(node.data for node in Environment().parse(path.read_text()).find_all(nodes.TemplateData))
         text = re.sub(r"<(code|pre)\b.*?</\1>|<[^>]*>", " ", html, flags=re.DOTALL)
-        if words := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):
-            bare[path.name] = words
+        if matches := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):
+            bare[path.name] = matches
     assert not bare
 
 
-def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
+def test_nested_sentences_and_numbers_are_translated():
     why = Sentence("%(peer)s did not answer for %(seconds)s s", peer="5.2", seconds="1.5")
     text = Translator("de").gettext(joined([Sentence("Became passive: %(why)s", why=why), "1,200"]))
     assert "5.2" in text
@@ -94,7 +96,7 @@ def test_a_sentence_is_translated_with_the_sentences_and_numbers_in_it():
         ("nl", "1.234,5", "5 mrt"),
     ],
 )
-def test_numbers_and_dates_are_written_as_the_reader_writes_them(language, number, date):
+def test_numbers_and_dates_follow_the_users_locale(language, number, date):
     written = Translator(language).format_time(datetime(2030, 3, 5, 23, 4, tzinfo=UTC))
     assert Translator(language).number(1234.5, 1) == number
     assert written.startswith(date)

@@ -38,14 +38,14 @@ _ALREADY_GONE_ERRORS = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
 log = logging.getLogger(__name__)
 FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
-#: Former addresses of a port that are remembered.
+#: Maximum number of former addresses that are remembered per port.
 MAX_REPLACED = 64
 #: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
 HOST_TIMEOUT_S = 2.0
 #: Polling period while waiting for the firmware, s.
 POLL_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
-#: Takes kind, severity, text and evidence of an event.
+#: A function that records an event from its kind, severity, text and evidence.
 Record = Callable[[str, str, str, Sequence[str]], None]
 
 
@@ -60,37 +60,37 @@ class KernelAddressSetter:
 
         :raises NetworkError: the kernel did not answer.
         """
-        return {name: _permanent_addresses(port) for name, port in self._ports().items()}
+        return {name: _list_permanent_addresses(port) for name, port in self._read_ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
-        """Set an address; it outlives others of its subnet (hard case ``expiry``).
+        """Add an address that survives the removal of others in its subnet (hard case ``expiry``).
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
-        kernel_port = self._port(port)
+        kernel_port = self._find_port(port)
         write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
         # The kernel cannot hold one IPv6 address with two prefix lengths.
         twins = [
             other
-            for other in _permanent_addresses(kernel_port)
+            for other in _list_permanent_addresses(kernel_port)
             if other.version == 6 and other.ip == address.ip and other != address
         ]
         self._send([_build_message(kernel_port, twin, RTM_DELADDR) for twin in twins], _ALREADY_GONE_ERRORS)
         self._send([_build_message(kernel_port, address, RTM_NEWADDR)])
 
     def remove(self, port: str, address: Interface) -> None:
-        """Remove an address; one that is not there is no failure.
+        """Remove an address. A missing address is no error.
 
         :raises NetworkError: the kernel refused.
         """
-        kernel_port = self._ports().get(port)
+        kernel_port = self._read_ports().get(port)
         if kernel_port is not None:
             write_sysctl(Path("ipv4/conf") / port / "promote_secondaries", "1")
             self._send([_build_message(kernel_port, address, RTM_DELADDR)], _ALREADY_GONE_ERRORS)
 
-    def _port(self, name: str) -> Port:
+    def _find_port(self, name: str) -> Port:
         try:
-            return self._ports()[name]
+            return self._read_ports()[name]
         except KeyError:
             raise NetworkError(
                 Sentence("This gateway has no interface %(name)s.", name=name),
@@ -98,7 +98,7 @@ class KernelAddressSetter:
             ) from None
 
     @staticmethod
-    def _ports() -> dict[str, Port]:
+    def _read_ports() -> dict[str, Port]:
         requests = RequestSocket()
         try:
             return {port.name: port for port in read_ports(requests) if not is_virtual(port)}
@@ -115,7 +115,7 @@ class KernelAddressSetter:
             requests.close()
 
 
-def _permanent_addresses(port: Port) -> tuple[Interface, ...]:
+def _list_permanent_addresses(port: Port) -> tuple[Interface, ...]:
     return tuple(
         entry.interface for entry in port.addresses if entry.valid_s is None and not entry.interface.is_link_local
     )
@@ -156,9 +156,9 @@ class WantedAddresses:
 
 
 class OwnAddresses:
-    """Keeps this gateway's own addresses as the settings state them. Its caller holds the lock of the settings.
+    """Keeps this gateway's own IP addresses as configured in the settings. The caller holds the settings lock.
 
-    :param by_host: the firmware sets them; the agent only states them.
+    :param by_host: the firmware sets them; the agent only writes them to a file.
     """
 
     def __init__(
@@ -175,7 +175,7 @@ class OwnAddresses:
     def change(self, wanted: Addresses) -> Iterator[None]:
         """Add the new addresses, let the caller apply the settings, then remove the replaced addresses.
 
-        If the caller fails, all is as before.
+        If the caller fails, the change is rolled back.
 
         :raises NetworkError: the kernel refused a new address.
         :raises ConfigError: the firmware is to set them, and they cannot be written down for it.
@@ -185,14 +185,14 @@ class OwnAddresses:
             return
         former = self._wanted_state
         before = self._setter.present()
-        wanted_state = self._next_state(wanted, before)
-        added = self._begin(wanted_state, before)
+        wanted_state = self._build_next_state(wanted, before)
+        added = self._begin_change(wanted_state, before)
         try:
             yield
         except BaseException:
             self._roll_back(former, added, before)
             raise
-        self._finish(wanted_state)
+        self._finish_change(wanted_state)
         self.record(
             "own_addresses",
             "info",
@@ -208,7 +208,7 @@ class OwnAddresses:
     def restore(self, wanted: Addresses | None) -> str:
         """Restore the addresses, as after a boot or when a port has appeared. Return the job's result.
 
-        :param wanted: as the settings in force state them; None outside of a cluster, as on a copy of the disk.
+        :param wanted: the addresses in the applied settings; None outside of a cluster, as on a copy of the disk.
         """
         try:
             if wanted is None:
@@ -222,7 +222,7 @@ class OwnAddresses:
             return self._report_failure(error.message)
 
     def leave(self) -> None:
-        """Note that this gateway is in no cluster any more. Its addresses stay as they are."""
+        """Record that this gateway has left its cluster. Its addresses do not change."""
         if self._wanted_state.in_cluster:
             self._save_state(replace(self._wanted_state, in_cluster=False))
 
@@ -232,7 +232,7 @@ class OwnAddresses:
         """Return whether the wanted addresses have changed. A first state without ports is no change."""
         return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
 
-    def _next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
+    def _build_next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
         """Return the next state. It remembers each port's earlier addresses."""
         former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
         replaced = {
@@ -243,7 +243,7 @@ class OwnAddresses:
         }
         return WantedAddresses(True, wanted, replaced)
 
-    def _begin(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
+    def _begin_change(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
         """Add the new addresses, or let the host add them. Return those added here."""
         if self._by_host:
             self._save_state(wanted_state)
@@ -251,7 +251,7 @@ class OwnAddresses:
             return []
         added: list[tuple[str, Interface]] = []
         try:
-            for port, address in _addresses_to_add(wanted_state, before):
+            for port, address in _find_addresses_to_add(wanted_state, before):
                 added.append((port, address))
                 self._setter.add(port, address)
         except BaseException:
@@ -260,7 +260,10 @@ class OwnAddresses:
         return added
 
     def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
-        """Remove what was set. It may have replaced the same IPv6 address with another prefix length."""
+        """Remove the added addresses.
+
+        One of them may have replaced the same IPv6 address with another prefix length.
+        """
         if self._by_host:
             self._save_state(former)
         for port, address in added:
@@ -271,14 +274,14 @@ class OwnAddresses:
                     with suppress(NetworkError):
                         self._setter.add(port, twin)
 
-    def _finish(self, wanted_state: WantedAddresses) -> None:
+    def _finish_change(self, wanted_state: WantedAddresses) -> None:
         """Save the state and remove the replaced addresses. It is too late for a rollback."""
         if self._by_host:
             return
         self._wanted_state = wanted_state
         try:
             self._save_state(wanted_state)
-            for port, address in _addresses_to_remove(self._wanted_state, self._setter.present()):
+            for port, address in _find_addresses_to_remove(self._wanted_state, self._setter.present()):
                 self._setter.remove(port, address)
         except ClusterError as error:  # the next start derives an unsaved state from the settings
             self._report_failure(error.message)
@@ -286,8 +289,8 @@ class OwnAddresses:
     def _reconcile(self) -> str:
         wanted_state = self._wanted_state
         present = self._setter.present()
-        missing = _addresses_to_add(wanted_state, present)
-        replaced = _addresses_to_remove(wanted_state, present)
+        missing = _find_addresses_to_add(wanted_state, present)
+        replaced = _find_addresses_to_remove(wanted_state, present)
         for port, address in missing:
             self._setter.add(port, address)
         for port, address in replaced:
@@ -324,7 +327,7 @@ class OwnAddresses:
 
     def _wait_for_host(self, wanted_state: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
-        while _addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
+        while _find_addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
             time.sleep(POLL_INTERVAL_S)
 
     def _save_state(self, wanted_state: WantedAddresses) -> None:
@@ -332,7 +335,7 @@ class OwnAddresses:
         self._wanted_state = wanted_state
 
 
-def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
+def _find_addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     """Return the addresses to add. Missing ports are skipped: they may appear later."""
     return [
         (port, address)
@@ -343,8 +346,7 @@ def _addresses_to_add(wanted_state: WantedAddresses, present: Addresses) -> list
     ]
 
 
-def _addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
-    """Return the addresses to remove."""
+def _find_addresses_to_remove(wanted_state: WantedAddresses, present: Addresses) -> list[tuple[str, Interface]]:
     return [
         (port, address)
         for port, addresses in wanted_state.ports.items()
@@ -369,7 +371,7 @@ def _read_file(path: Path) -> WantedAddresses:
 
 
 def _open_nonblocking(path: str, flags: int) -> int:
-    """Open a file; a pipe in its place is not waited for."""
+    """Open a file without blocking, in case it has been replaced by a pipe."""
     return os.open(path, flags | os.O_NONBLOCK)
 
 

@@ -29,7 +29,7 @@ from ..settings.keys import Key
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
 from .attribution import Attribution
-from .records import events_from, revision_from_row, revision_row, store_details
+from .records import events_from_rows, revision_from_row, revision_to_row, store_event_details
 from .revision_log import RevisionLog
 from .sqlite import StoreError, StoreFile, damaged
 from .takeovers import TakeoverCounts
@@ -157,17 +157,16 @@ class NodeStore:
             except RevisionRefused:
                 raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
         elif not self.keys():  # the agent may have been killed as it left its cluster
-            self.file.empty_wal()
+            self.file.truncate_wal()
 
     # -- identity ---------------------------------------------------------------------------------------------
 
     def identify(self, machine: str, macs: Mapping[str, str]) -> bool:
-        """Return whether the store was written on this machine. A new store is bound to this machine.
+        """Return whether the store was written on this machine.
 
-        False means a cloned or moved disk: another machine id, or not one of the known cards is present any more, or
-        yet. No card present at all (drivers not loaded yet) is no mismatch.
-
-        New cards of a known machine that cannot be written, as on a full disk, are noted another time.
+        A new store is bound to this machine. False means a cloned or moved disk: the machine id differs, or none of the
+        known network cards is present. No cards at all (drivers not loaded yet) is no mismatch. If new cards cannot be
+        stored, as on a full disk, a later call stores them.
 
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
@@ -177,7 +176,7 @@ class NodeStore:
             if identity is None:
                 self._create_identity(session, machine, macs)
                 return True
-            if identity.machine_digest != _machine_digest(machine):
+            if identity.machine_digest != _hash_machine_id(machine):
                 return False
             known = set(session.scalars(select(m.IdentityMac.mac)))
             if known and macs and not known & {mac.lower() for mac in macs.values()}:
@@ -190,7 +189,7 @@ class NodeStore:
         return True
 
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
-        """Make this machine a gateway of its own, with a new node id and no cluster."""
+        """Give this machine a new node id, and forget its cluster."""
         self.forget_cluster()
         with self.file.invalidating_session() as session:
             session.execute(delete(m.Identity))
@@ -199,7 +198,7 @@ class NodeStore:
 
     @staticmethod
     def _create_identity(session: Session, machine: str, macs: Mapping[str, str]) -> None:
-        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_machine_digest(machine)))
+        session.add(m.Identity(node_id=uuid4().hex, machine_digest=_hash_machine_id(machine)))
         NodeStore._remember_macs(session, macs, MAX_MACS)
 
     @staticmethod
@@ -224,7 +223,7 @@ class NodeStore:
     # -- cluster ----------------------------------------------------------------------------------------------
 
     def keys(self) -> tuple[Key, ...]:
-        """Return the cluster's keys; the first signs."""
+        """Return the cluster's keys. The first key signs messages."""
 
         def read(session: Session) -> tuple[Key, ...]:
             rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
@@ -233,7 +232,7 @@ class NodeStore:
         return self.file.cached("keys", read)
 
     def retired_keys(self) -> tuple[Key, ...]:
-        """Return the keys that the cluster had before, newest first. Gateways that were replaced know them still."""
+        """Return the cluster's former keys, newest first. Replaced gateways still use them."""
         return self.file.cached("retired_keys", self._read_retired_keys)
 
     @staticmethod
@@ -288,7 +287,7 @@ class NodeStore:
             revision_state.there,
         ):
             if revision is not None and session.get(m.SettingsRevision, revision.digest) is None:
-                row = revision_row(revision)
+                row = revision_to_row(revision)
                 try:
                     intact = revision_from_row(row).digest == revision.digest
                 except ValueError:
@@ -334,17 +333,17 @@ class NodeStore:
             self.revisions.forget_trials(session)
             self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
-        self.file.empty_wal()
+        self.file.truncate_wal()
 
     def joining(self) -> tuple[Revision, str, int] | None:
-        """Return the revision of a join whose last answer is missing, with the address and port to ask."""
+        """Return the revision of an unfinished join, with the peer's address and port."""
 
         def read(session: Session) -> tuple[Revision, str, int] | None:
             row = session.get(m.Joining, 1)
             head = session.get(m.RevisionHead, 1)
             if row is None or head is None or head.prepared is None:
                 return None
-            return self.revisions.read(session, head.prepared), row.address, self._http_port(row)
+            return self.revisions.read(session, head.prepared), row.address, self._read_http_port(row)
 
         return self.file.cached("joining", read)
 
@@ -360,7 +359,7 @@ class NodeStore:
         """Store the agreed join, before the commit is sent to the peer."""
         self.forget_cluster()
         with self.file.invalidating_session() as session:
-            session.add(revision_row(revision))
+            session.add(revision_to_row(revision))
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
             session.add(m.Joining(id=1, address=address, http_port=http_port))
@@ -369,7 +368,7 @@ class NodeStore:
             session.add(m.Peer(id=1, **vars(peer)))
 
     def finish_joining(self, revision_state: RevisionState) -> None:
-        """Apply the agreed settings."""
+        """Store the settings of the agreed join as applied."""
         with self.file.invalidating_session() as session:
             self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
@@ -383,7 +382,7 @@ class NodeStore:
         row = session.get(m.Peer, 1)
         if row is None:
             return None
-        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._http_port(row))
+        return PeerInfo(row.node_id, row.name, row.firmware, row.version, row.protocol, self._read_http_port(row))
 
     def set_peer(self, peer: PeerInfo | None) -> None:
         """Store the peer's information if it has changed."""
@@ -396,10 +395,13 @@ class NodeStore:
                 session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerInfo) -> None:
-        """Store the information sent with each request. If the write fails, cache them and retry with the next one."""
+        """Store the information that the peer sends with each request.
+
+        After a failed write, cache it and retry next time.
+        """
         with self.file.lock:
             if self.file.cache.get("peer") == peer == self._stored_peer:
-                return  # else each request would cost a write to the disk
+                return  # skip the write, or each request would write to the disk
             try:
                 self._stored_peer = None
                 self.set_peer(peer)
@@ -422,7 +424,7 @@ class NodeStore:
             session.execute(delete(m.PeerMac))
             session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
 
-    def _http_port(self, row: m.Peer | m.Joining) -> int:
+    def _read_http_port(self, row: m.Peer | m.Joining) -> int:
         if not 0 < row.http_port < 65536:
             raise damaged(self.path, Sentence("the other gateway's TCP port is invalid"))
         return row.http_port
@@ -501,7 +503,7 @@ class NodeStore:
 
     def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
         """Write an event to the log, and store it."""
-        event_log.event(kind, severity, text, evidence)
+        event_log.log_event(kind, severity, text, evidence)
         self.store_event(kind, severity, text, evidence)
 
     def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str]) -> None:
@@ -520,7 +522,7 @@ class NodeStore:
             with self.file.session() as session:
                 session.add(row)
                 session.flush()
-                store_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
+                store_event_details(session, row.id, [row.text, *(item.text for item in row.evidence)], name)
                 session.execute(delete(m.Event).where(m.Event.id <= row.id - m.MAX_EVENTS))
             self.recorded += 1
         except StoreError as error:
@@ -534,8 +536,8 @@ class NodeStore:
         if before is not None:
             query = query.where(m.Event.id < before)
         with self.file.session() as session:
-            return events_from(session, session.scalars(query).all())
+            return events_from_rows(session, session.scalars(query).all())
 
 
-def _machine_digest(machine: str) -> str:
+def _hash_machine_id(machine: str) -> str:
     return hashlib.sha256(b"hsmx-cluster machine\0" + machine.encode()).hexdigest() if machine else ""
