@@ -14,13 +14,13 @@ from dataclasses import dataclass
 
 from ..lab import LabError, Namespace
 
-#: Connections under way at once, over all forwarded ports.
+#: Maximum number of concurrent connections over all forwarded ports.
 MAX_CONNECTIONS = 128
 #: How long a gateway may take to accept a connection, s; and to acknowledge what was sent, ms.
-CONNECT_S = 2.0
-ACKNOWLEDGE_MS = 3000
+CONNECT_TIMEOUT_S = 2.0
+ACK_TIMEOUT_MS = 3000
 #: After this long without a byte in either direction a connection is closed, s.
-IDLE_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 
 _SORRY = """HTTP/1.1 502 Bad Gateway\r\nContent-Type: text/html; charset=utf-8\r\nConnection: close\r\n\r\n\
 <!doctype html><html lang="en"><head><meta charset="utf-8">
@@ -103,14 +103,14 @@ class Forwarder:
         self._open += 1
         try:
             try:
-                far_reader, far_writer = await asyncio.wait_for(self._connect(target), CONNECT_S)
+                far_reader, far_writer = await asyncio.wait_for(self._connect(target), CONNECT_TIMEOUT_S)
             except (OSError, TimeoutError, LabError):
                 await self._apologise(target, reader, writer)
                 return
             with contextlib.closing(far_writer):
                 await asyncio.gather(_copy(reader, far_writer), _copy(far_reader, writer))
         except OSError:
-            pass  # One side is gone; closing the other says so.
+            pass  # One side has disconnected, so close the other side too.
         finally:
             self._open -= 1
             writer.close()
@@ -119,7 +119,7 @@ class Forwarder:
         connection = self._client.socket(socket.AF_INET, socket.SOCK_STREAM)
         try:
             connection.setblocking(False)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACKNOWLEDGE_MS)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
             await self._loop.sock_connect(connection, (target.address, target.port))
             return await asyncio.open_connection(sock=connection)
         except BaseException:
@@ -128,7 +128,8 @@ class Forwarder:
 
     @staticmethod
     async def _apologise(target: Target, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # What the browser asked is read first: else closing would be a reset, and it would show its own error.
+        # Read the request first. Otherwise closing would reset the connection, and the browser would show its own
+        # error.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(reader.read(65536), 1)
         writer.write(_SORRY.format(what=target.what).encode())
@@ -137,12 +138,12 @@ class Forwarder:
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     try:
-        while data := await asyncio.wait_for(reader.read(65536), IDLE_S):
+        while data := await asyncio.wait_for(reader.read(65536), IDLE_TIMEOUT_S):
             writer.write(data)
             await writer.drain()
     except TimeoutError:
         pass
-    # The other direction may go on: a client may have said all and still wait for the answer.
+    # The other direction stays open: a client may have sent everything and still wait for the answer.
     if writer.can_write_eof():
         writer.write_eof()
 

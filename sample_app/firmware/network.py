@@ -29,16 +29,16 @@ STATED_FILE = "own-addresses.json"
 MAX_FILE = 64 * 1024
 MAX_PORTS = 32
 MAX_ADDRESSES = 8
-#: Kinds of Ethernet devices that no cable goes into, the agent's own macvlan ports among them.
+#: Kinds of virtual Ethernet devices, including the agent's macvlan ports.
 _NO_PORTS = {"macvlan", "ifb", "dummy", "tun"}
-#: What the kernel calls a lifetime without an end.
+#: The kernel's value for an infinite address lifetime.
 FOREVER = 2**32 - 1
 
 Interface = IPv4Interface | IPv6Interface
 
 
 class NetworkSettingsError(Exception):
-    """Network settings that cannot be right.
+    """The network settings are invalid.
 
     :param port: the port that is concerned, or empty.
     :param message: what is wrong and what to do about it.
@@ -75,8 +75,8 @@ class Settings:
 
 
 @dataclass(frozen=True)
-class Stated:
-    """What the cluster settings say of this gateway's own addresses.
+class RequestedAddresses:
+    """This gateway's own addresses as the cluster settings request them.
 
     :param in_cluster: False once this gateway has left.
     """
@@ -87,7 +87,7 @@ class Stated:
 
 @dataclass(frozen=True)
 class Result:
-    """What the daemon made of the settings of a revision.
+    """The daemon's result of applying one revision of the settings.
 
     :param managed: every (port, address) that the daemon has ever set; it removes no other.
     """
@@ -97,7 +97,7 @@ class Result:
     managed: tuple[tuple[str, str], ...] = field(default=())
 
 
-# The ports as they are
+# Reading the ports
 
 
 def read_ports() -> list[Port]:
@@ -162,7 +162,7 @@ def parse_address(text: str) -> Interface:
     return address
 
 
-def check(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+def validate_addresses(ports: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
     """Return the addresses of all ports in canonical form.
 
     :raises NetworkSettingsError: the first thing that is wrong.
@@ -197,7 +197,7 @@ def _refuse_clash(port: str, address: Interface, other_port: str, other: Interfa
         )
 
 
-# The two files
+# The settings file and the result file
 
 
 def load_settings(state: Path) -> Settings | None:
@@ -213,19 +213,19 @@ def load_settings(state: Path) -> Settings | None:
         ports = {str(name): tuple(str(item) for item in items) for name, items in data["ports"].items()}
     except (KeyError, TypeError, ValueError, AttributeError):
         raise NetworkSettingsError("", f"{SETTINGS_FILE} is damaged; save the network settings again.") from None
-    return Settings(revision, check(ports))
+    return Settings(revision, validate_addresses(ports))
 
 
-def load_requested(path: Path) -> Stated:
-    """Return what the cluster settings state; nothing where the agent has written nothing that can be read."""
+def load_requested(path: Path) -> RequestedAddresses:
+    """Return the addresses that the cluster settings request; empty if the agent's file is missing or unreadable."""
     try:
         data = _load(path)
         if data is None:
-            return Stated()
+            return RequestedAddresses()
         ports = {str(name): tuple(each) for name, each in data["ports"].items()}
-        return Stated(data["in_cluster"] is True, check(ports))
+        return RequestedAddresses(data["in_cluster"] is True, validate_addresses(ports))
     except (NetworkSettingsError, KeyError, TypeError, ValueError, AttributeError):
-        return Stated()
+        return RequestedAddresses()
 
 
 def save_settings(state: Path, ports: Mapping[str, tuple[str, ...]], result: Result | None = None) -> Settings:
@@ -238,7 +238,7 @@ def save_settings(state: Path, ports: Mapping[str, tuple[str, ...]], result: Res
     except NetworkSettingsError:
         before = None
     revision = 1 + max(before.revision if before else 0, result.revision if result else 0)
-    settings = Settings(revision, check(ports))
+    settings = Settings(revision, validate_addresses(ports))
     write_whole(state / SETTINGS_FILE, {"revision": revision, "ports": {k: list(v) for k, v in settings.ports.items()}})
     return settings
 
@@ -259,9 +259,9 @@ def load_result(path: Path) -> Result | None:
 
 
 def write_whole(path: Path, data: Mapping[str, Any]) -> None:
-    """Write a file so that a reader sees the old one or the new one, whatever happens."""
+    """Write a file atomically."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    # O_EXCL: the directory may belong to somebody with fewer rights, who must not choose what is written to.
+    # O_EXCL: a less privileged owner of the directory must not be able to redirect the write.
     handle = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o644)
     try:
         with os.fdopen(handle, "w") as file:

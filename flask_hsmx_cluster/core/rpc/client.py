@@ -39,7 +39,7 @@ from .request import VERBS, ControlRequest, Reply, unchecked_reply
 MAX_LINE = 1024 * 1024
 #: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
-#: Most findings kept of a received error, and most characters of each text.
+#: Limits for a received error: the number of findings, and the characters of each text.
 MAX_FINDINGS = 200
 MAX_WORDS = 2000
 
@@ -74,7 +74,8 @@ class ControlClient:
         :raises ClusterError: the agent answered with an error.
         """
         timeout_s = min(VERBS[verb].timeout_s, self._max_timeout_s)
-        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}  # older agents ignore it
+        # Older agents ignore the user.
+        named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}
         request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:
             with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
@@ -98,7 +99,7 @@ class ControlClient:
                 Sentence("The cluster agent is not running on this gateway (%(why)s).", why=cause_of(error)),
                 Sentence("Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`."),
             ) from None
-        return _result(answer)
+        return _parse_result(answer)
 
 
 def _read_line(connection: socket.socket) -> bytes:
@@ -112,7 +113,7 @@ def _read_line(connection: socket.socket) -> bytes:
     return b"".join(chunks)
 
 
-def _result(answer: bytes) -> dict[str, Any]:
+def _parse_result(answer: bytes) -> dict[str, Any]:
     try:
         return result_from_dict(json.loads(answer))
     except ValueError:
@@ -126,15 +127,15 @@ def read_json(data: bytes) -> Any:
     """
     text = data.decode(json.detect_encoding(data))  # Windows writes a byte order mark, and UTF-16
     try:
-        found = json.loads(text, parse_constant=_number, parse_float=_number)
+        parsed = json.loads(text, parse_constant=_parse_finite_number, parse_float=_parse_finite_number)
         if "\\u" in text:  # lone surrogates can only arrive as escapes
-            json.dumps(found, ensure_ascii=False).encode()
+            json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
-    return found
+    return parsed
 
 
-def _number(text: str) -> float:
+def _parse_finite_number(text: str) -> float:
     number = float(text)
     if not math.isfinite(number):
         raise ValueError(f"not a number: {text:.20}")
@@ -162,29 +163,29 @@ def result_from_dict(data: Any) -> dict[str, Any]:
 
 def error_from_dict(error: dict[str, Any]) -> ClusterError:
     """Return the typed error for its dict form (see :meth:`ClusterError.as_dict`)."""
-    message = _words(error.get("message", "refused"))
-    remedy = _words(error.get("remedy", ""))
+    message = _truncate_text(error.get("message", "refused"))
+    remedy = _truncate_text(error.get("remedy", ""))
     if error.get("code") == ChecksFailed.code:
-        return ChecksFailed([_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
+        return ChecksFailed([_parse_finding(finding) for finding in error.get("findings", [])[:MAX_FINDINGS]], message)
     if error.get("code") == DataConflict.code:
-        rows = {name: _values(error.get(name)) for name in ("wanted", "present", "base")}
+        rows = {name: _parse_row_values(error.get(name)) for name in ("wanted", "present", "base")}
         kind = str(error.get("kind", ""))
-        seen = str(error.get("seen", ""))
-        return DataConflict(message, remedy, kind=kind, seen=seen, **rows)
+        row_token = str(error.get("seen", ""))
+        return DataConflict(message, remedy, kind=kind, seen=row_token, **rows)
     return _ERRORS.get(str(error.get("code")), RequestRefused)(message, remedy)
 
 
-def _finding(data: dict[str, Any]) -> Finding:
+def _parse_finding(data: dict[str, Any]) -> Finding:
     """Return a finding from untrusted data: it may come from the peer."""
-    key, text, remedy, field = (_words(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
+    key, text, remedy, field = (_truncate_text(data.get(name, "")) for name in ("key", "text", "remedy", "field"))
     return Finding(key, text, remedy, field, data.get("blocking") is not False)
 
 
-def _words(value: Any) -> str:
+def _truncate_text(value: Any) -> str:
     return str(value)[:MAX_WORDS]
 
 
-def _values(row: Any) -> dict[str, str | None] | None:
+def _parse_row_values(row: Any) -> dict[str, str | None] | None:
     if not isinstance(row, dict):
         return None
     return {str(name): None if value is None else str(value) for name, value in row.items()}

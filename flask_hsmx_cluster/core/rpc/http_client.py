@@ -47,10 +47,10 @@ _TYPE = "application/octet-stream"
 
 @dataclass(frozen=True)
 class PeerRoute:
-    """One way to the peer.
+    """A pair of local and remote address over which the peer can be reached.
 
-    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets
-        leave from the virtual IP after a takeover and the other's firewall drops them.
+    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets leave
+        from the virtual IP after a takeover and the other's firewall drops them.
     :param remote: the peer's address.
     """
 
@@ -75,9 +75,9 @@ def post(
     A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
     the peer may also be busy.
 
-    :param timeout_s: bound of the whole, all routes together, s.
-    :param repeatable: False for a request that must not arrive twice: once it may have been received, no other
-        route is tried.
+    :param timeout_s: total timeout for all routes, s.
+    :param repeatable: False for a request that must not arrive twice: once it may have been received, no other route is
+        tried.
     :param stalled: routes that took a request and were overtaken by another. They are tried last; it is kept up to
         date.
     :raises PeerUnavailable: no route worked, or the answer cannot be used.
@@ -85,7 +85,7 @@ def post(
     stalled = set() if stalled is None else stalled
     untried = sorted(routes, key=lambda route: route in stalled)
     deadline = time.monotonic() + timeout_s
-    with _Attempts() as attempts:
+    with _RouteAttempts() as attempts:
         while (untried or attempts.waiting) and (left_s := deadline - time.monotonic()) > 0:
             until = deadline - left_s / 2 if repeatable and len(untried) > 1 else deadline
             if untried and not attempts.send(untried.pop(0), port, path, body, until) and repeatable:
@@ -99,11 +99,11 @@ def post(
                 untried.clear()
         if attempts.refusal:
             stalled.update(route for route, _ in attempts.waiting.values())
-        raise attempts.failure()
+        raise attempts.build_error()
 
 
-class _Attempts(ExitStack):
-    """One request on its way over several routes. The connections are closed at the end.
+class _RouteAttempts(ExitStack):
+    """The connections of one request over several routes. They are closed at the end.
 
     :ivar waiting: the connections whose answer has not begun, by descriptor.
     :ivar refusal: what was wrong with an answer. The same web app is behind every route.
@@ -126,43 +126,43 @@ class _Attempts(ExitStack):
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             line.bind((route.local, 0))
-            line.settimeout(min(CONNECT_TIMEOUT_S, _left_s(until)))
+            line.settimeout(min(CONNECT_TIMEOUT_S, _get_remaining_s(until)))
             line.connect((route.remote, port))
             self.connected.append(route)
-            line.settimeout(_left_s(until))
+            line.settimeout(_get_remaining_s(until))
             connection.request("POST", path, body, {"Content-Type": _TYPE})
         except (OSError, http.client.HTTPException) as error:
             self._errors[route] = error
             return False
-        self._errors[route] = TimeoutError()  # unless something comes
+        self._errors[route] = TimeoutError()  # the default error, until an answer arrives
         self.waiting[line.fileno()] = route, connection
         self._selector.register(line, select.POLLIN)
         return True
 
     def wait(self, until: float, deadline: float) -> tuple[PeerRoute, bytes] | None:
         """Return the first good answer that begins before ``until``, and its route."""
-        while self.waiting and (ready := self._selector.poll(1000 * _left_s(until))):
+        while self.waiting and (ready := self._selector.poll(1000 * _get_remaining_s(until))):
             self._selector.unregister(ready[0][0])
             route, connection = self.waiting.pop(ready[0][0])
-            # An answer that has begun may stall, too. The next route keeps some time.
+            # An answer may stall after it has begun, so leave some time for the next route.
             end = (until + deadline) / 2
             try:
-                connection.sock.settimeout(_left_s(end))
+                connection.sock.settimeout(_get_remaining_s(end))
                 with _cut_off_at(end, connection.sock), connection.getresponse() as response:
-                    return route, _answer(response)
+                    return route, _read_response(response)
             except (OSError, http.client.HTTPException) as error:
                 self._errors[route] = error
             except PeerUnavailable as error:
                 self.refusal = error
         return None
 
-    def failure(self) -> PeerUnavailable:
-        """Return why there is no answer."""
+    def build_error(self) -> PeerUnavailable:
+        """Return the error that explains why no route has answered."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
         why = joined(
             (
-                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_reason(error))
+                Sentence("%(host)s: %(cause)s", host=route.remote, cause=_describe_error(error))
                 for route, error in self._errors.items()
             ),
             "; ",
@@ -176,11 +176,13 @@ class _Attempts(ExitStack):
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
     """Return '' if a TCP connection to the peer's web app can be made, else why not."""
-    connection = http.client.HTTPConnection(route.remote, port, timeout=timeout_s, source_address=_source(route))
+    connection = http.client.HTTPConnection(
+        route.remote, port, timeout=timeout_s, source_address=_get_source_address(route)
+    )
     try:
         connection.connect()
     except OSError as error:
-        return _reason(error)
+        return _describe_error(error)
     finally:
         connection.close()
     return ""
@@ -217,9 +219,9 @@ def parse_address(text: str, default_port: int) -> tuple[str, int]:
 
 @contextmanager
 def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
-    """Shut a connection down at a time: a socket's timeout is for each read, and an answer may drip.
+    """Shut a connection down at a deadline. A socket timeout applies per read, so it misses a trickling answer.
 
-    :raises TimeoutError: that was necessary.
+    :raises TimeoutError: the deadline has passed.
     """
     timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down, (connection,))
     timer.daemon = True
@@ -236,7 +238,7 @@ def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
         raise TimeoutError
 
 
-def _left_s(until: float) -> float:
+def _get_remaining_s(until: float) -> float:
     return max(until - time.monotonic(), 0.05)
 
 
@@ -245,11 +247,11 @@ def _shut_down(connection: socket.socket) -> None:
         connection.shutdown(socket.SHUT_RDWR)
 
 
-def _source(route: PeerRoute) -> tuple[str, int] | None:
+def _get_source_address(route: PeerRoute) -> tuple[str, int] | None:
     return (route.local, 0) if route.local else None
 
 
-def _answer(response: http.client.HTTPResponse) -> bytes:
+def _read_response(response: http.client.HTTPResponse) -> bytes:
     if response.status != 200:
         raise PeerUnavailable(
             Sentence("The other gateway's web app answered with HTTP status %(status)s.", status=response.status),
@@ -263,7 +265,7 @@ def _answer(response: http.client.HTTPResponse) -> bytes:
     return body
 
 
-def _reason(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     if isinstance(error, TimeoutError):
         return Sentence("no answer in time")
     if isinstance(error, ConnectionRefusedError):
