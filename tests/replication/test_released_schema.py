@@ -29,15 +29,15 @@ from flask_hsmx_cluster.replication.database import connect
 """,
     "0.2.0": """
 from flask_hsmx_cluster.replication import subscriptions, write_fence
-from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.connections import connect
 """,
 }
 #: The start-up steps of a released replicator.
 PREPARE = """
 import sys
 from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.replication.prepare.prepare import make_roles
-from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.prepare import make_roles
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
 scope = Scope((TableScope("public", "voucher", "shared"),))
 dsn, own, peer = sys.argv[1:]
 with connect(dsn) as connection:
