@@ -1,4 +1,4 @@
-"""``python -m tests.simulation``: runs seeds, shrinks what fails, plays it again."""
+"""``python -m tests.simulation``: runs seeds, minimises failing cases, and replays them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 import sys
 from pathlib import Path
 
-from .run import Case, Outcome, judged
+from .run import Case, Outcome, run_and_check_determinism
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -40,26 +40,26 @@ def main(arguments: list[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     match options.verb:
         case "run":
-            return describe_outcome(judged(of_seed(options)), options.json)
+            return describe_outcome(run_and_check_determinism(build_case(options)), options.json)
         case "replay":
-            return describe_outcome(judged(Case.read(options.file)), options.json)
+            return describe_outcome(run_and_check_determinism(Case.read(options.file)), options.json)
         case "shrink":
             from .shrink import shrink_to_file
 
-            return shrink_to_file(of_seed(options), options.out or Path(f"simulation-{options.seed}.json"))
+            return shrink_to_file(build_case(options), options.out or Path(f"simulation-{options.seed}.json"))
         case _:
-            from .hours import hours
+            from .hours import run_hours
 
             parameters = (options.hours, options.minutes, options.heartbeat_ms)
-            return hours(*parameters, options.state, options.jobs, options.json, options.arbiter)
+            return run_hours(*parameters, options.state, options.jobs, options.json, options.arbiter)
 
 
-def of_seed(options: argparse.Namespace) -> Case:
-    return Case.of_seed(options.seed, options.minutes, options.heartbeat_ms, options.arbiter)
+def build_case(options: argparse.Namespace) -> Case:
+    return Case.from_seed(options.seed, options.minutes, options.heartbeat_ms, options.arbiter)
 
 
 def describe_outcome(outcome: Outcome, as_json: bool) -> int:
-    """Print what came of a run and return the exit status."""
+    """Print the outcome of a run, and return the exit status."""
     if as_json:
         print(json.dumps(outcome.as_dict()))
     else:

@@ -1,4 +1,4 @@
-"""The simulated world with an arbiter: a key that ends by itself, and each gateway's way there."""
+"""A simulated world with an arbiter: a key that expires, and each gateway's link to it."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from .machine import Machine
 from .world import ALL_PATHS, TIMING, World
 
-#: A question is so many steps, each answered within ``STEP_S`` or in vain: a connection, a lease, the key.
+#: The steps of a request: connection, lease and key. Each step times out after ``STEP_S``.
 STEPS = 3
-#: Three members are asked one after the other, and none answers, s.
+#: The time to try three etcd members in turn when none answers, s.
 VAIN_S = 3 * STEP_S
-#: From a question to its answer, as a rule, s.
+#: The usual time from a request to its reply, s.
 ROUND_TRIP_S = 0.004
 
 
 @dataclass(eq=False)
 class Link:
-    """The process that talks to the arbiter, as the agent sees it: one thing after the other."""
+    """The simulated arbiter worker. It handles the agent's requests one at a time."""
 
     world: ArbiterWorld
     machine: Machine
     inbox: list[dict[str, Any]] = field(default_factory=list)
     runs: bool = True
     _waiting: list[tuple[str, dict[str, Any]]] = field(default_factory=list)
-    _number: int = 0  #: of what is being carried out; what belongs to an earlier one is over
+    _number: int = 0  #: number of the current request; replies to earlier requests are dropped
     _busy: bool = False
-    _leased: bool = False  #: it has asked for the key, and knows under which lease
+    _leased: bool = False  #: the worker has requested the key, and knows its lease
 
     def fileno(self) -> None:
         return None
@@ -44,7 +44,7 @@ class Link:
             return False
         self.world.questions += request.wire_name == "ask"
         self._waiting.append((request.wire_name, request.to_json()))
-        self._next()
+        self._start_next_request()
         return True
 
     def receive(self) -> list[dict[str, Any]] | None:
@@ -53,60 +53,60 @@ class Link:
         return messages if self.runs else None
 
     def end(self) -> None:
-        """The process dies; the arbiter keeps its word until that ends by itself."""
+        """Kill the worker. The arbiter's grant remains until it expires."""
         self.runs = self._leased = self._busy = False
         self._number += 1
         self._waiting.clear()
         self.inbox.clear()
-        self.machine.reads_arbiter()
+        self.machine.notify_arbiter_reply()
 
-    def _next(self) -> None:
+    def _start_next_request(self) -> None:
         while self._waiting and not self._busy and not self.machine.paused:
             verb, arguments = self._waiting.pop(0)
             if verb == "leave":
-                self._leave()
-            elif not self._waiting:  # else it is of no use any more
-                self._ask(**arguments)
+                self._release_grant()
+            elif not self._waiting:  # a request is obsolete if a later one waits
+                self._request_grant(**arguments)
 
-    def _begin(self) -> int:
+    def _begin_request(self) -> int:
         self._number = self._number + 1
         self._busy = True
         return self._number
 
-    def _done(self, number: int) -> None:
+    def _finish_request(self, number: int) -> None:
         if number == self._number:
             self._busy = False
-            self._next()
+            self._start_next_request()
 
-    def _leave(self) -> None:
+    def _release_grant(self) -> None:
         world = self.world
         name = self.machine.name
         if not self._leased:
             return
         self._leased = False
-        heard = world.answers(name)
+        heard = world.is_arbiter_reachable(name)
         if heard and world.owner == name:
             world.owner = ""
         if not world.refuses:
-            world.at(world.delay_s / STEPS if heard else VAIN_S, self._done, self._begin())
+            world.at(world.delay_s / STEPS if heard else VAIN_S, self._finish_request, self._begin_request())
 
-    def _ask(self, turn: int, ttl_s: int, **_names: str) -> None:
-        """Ask for the key; its lease counts from the first step, what is decided from the last one."""
-        number = self._begin()
+    def _request_grant(self, turn: int, ttl_s: int, **_names: str) -> None:
+        """Request the arbiter's key. The lease starts at the first step, and the decision is made at the last."""
+        number = self._begin_request()
         world = self.world
         message = {"event": "answer", "turn": turn, "word": "silent", "at": self.machine.clocks.boot_s()}
         if world.refuses:
-            self._answer(number, message)
+            self._deliver_reply(number, message)
             return
-        if world.answers(self.machine.name):
-            world.at(world.delay_s / 2, self._decide, number, message, world.now + ttl_s / world.rate)
-        world.at(max(VAIN_S, world.delay_s), self._answer, number, message)
+        if world.is_arbiter_reachable(self.machine.name):
+            world.at(world.delay_s / 2, self._decide_grant, number, message, world.now + ttl_s / world.rate)
+        world.at(max(VAIN_S, world.delay_s), self._deliver_reply, number, message)
 
-    def _decide(self, number: int, message: dict[str, Any], until: float) -> None:
-        """Where nobody has the key, it is this gateway's."""
+    def _decide_grant(self, number: int, message: dict[str, Any], until: float) -> None:
+        """Give the key to this gateway if no gateway holds it."""
         world = self.world
         name = self.machine.name
-        if number != self._number or not world.answers(name):
+        if number != self._number or not world.is_arbiter_reachable(name):
             return
         self._leased = True
         if world.owner == name or world.now >= world.until:
@@ -116,17 +116,17 @@ class Link:
             world.until = until
         word = "granted" if world.owner == name else "denied"
         world.asked.append((name, ARBITER_REPLIES[word]))
-        world.at(world.delay_s / 2, self._bring, number, {**message, "word": word})
+        world.at(world.delay_s / 2, self._deliver_if_reachable, number, {**message, "word": word})
 
-    def _bring(self, number: int, message: dict[str, Any]) -> None:
-        if self.world.answers(self.machine.name):
-            self._answer(number, message)
+    def _deliver_if_reachable(self, number: int, message: dict[str, Any]) -> None:
+        if self.world.is_arbiter_reachable(self.machine.name):
+            self._deliver_reply(number, message)
 
-    def _answer(self, number: int, message: dict[str, Any]) -> None:
+    def _deliver_reply(self, number: int, message: dict[str, Any]) -> None:
         if number == self._number and self._busy:
             self.inbox.append(message)
-            self._done(number)
-            self.machine.reads_arbiter()
+            self._finish_request(number)
+            self.machine.notify_arbiter_reply()
 
 
 class ArbiterWorld(World):
@@ -147,24 +147,24 @@ class ArbiterWorld(World):
         super().__init__(seed, timing, data=data, services=services, replicates=replicates)
         self.use = {"a": use, "b": use}
         self.reaches = {"a": True, "b": True}
-        self.away = False  #: nothing answers
-        self.refuses = False  #: its machines do, and say that nobody is there
-        self.delay_s = ROUND_TRIP_S  #: from a question to its answer
-        self.rate = 1.0  #: of its clock
+        self.away = False  #: the arbiter is unreachable
+        self.refuses = False  #: the arbiter's machines are up, but refuse connections
+        self.delay_s = ROUND_TRIP_S  #: time from a request to its reply
+        self.rate = 1.0  #: rate of the arbiter's clock
         self.questions = 0
-        self.asked: list[tuple[str, ArbiterReply]] = []  #: who asked, and what it was told
+        self.asked: list[tuple[str, ArbiterReply]] = []  #: each requesting gateway, and the reply that it got
         self.owner = ""
         self.until = 0.0
         self.links: dict[str, Link] = {}
 
-    def answers(self, name: str) -> bool:
-        """Return whether a gateway that asks now gets an answer, be it late."""
+    def is_arbiter_reachable(self, name: str) -> bool:
+        """Return whether a gateway's request would get a reply now, however late."""
         return self.reaches[name] and not (self.away or self.refuses) and self.delay_s <= STEPS * STEP_S
 
-    def decides(self) -> bool:
-        """Return whether both gateways get one soon."""
+    def is_arbiter_responsive(self) -> bool:
+        """Return whether both gateways get a timely reply from the arbiter."""
         is_fast = self.delay_s < STEP_S
-        return is_fast and all(self.answers(name) and link.runs for name, link in self.links.items())
+        return is_fast and all(self.is_arbiter_reachable(name) and link.runs for name, link in self.links.items())
 
     def plan(self, name: str) -> Plan:
         return replace(super().plan(name), arbiter=self.use[name])

@@ -25,8 +25,8 @@ class Clocks:
         self._base = 0.0
         self.rate = 1.0
         self.wall_offset_s = 0.0
-        self.stood_s = 0.0  #: for how long it stood still in all
-        self.reading_s = 0.0  #: what the shipped code reads; time stands still while it works
+        self.stood_s = 0.0  #: total time for which the clock was stopped
+        self.reading_s = 0.0  #: the time that the shipped code reads; it does not advance during a turn
         self._outer: list[tuple[object, ...]] = []
         self._module = SimpleNamespace(clock_gettime=lambda _which: self.reading_s, CLOCK_BOOTTIME=time.CLOCK_BOOTTIME)
         self._datetime = SimpleNamespace(
@@ -43,17 +43,17 @@ class Clocks:
         return self._epoch + (boot_s - self._base) / self.rate
 
     def boot(self, shows_s: float) -> None:
-        """The machine has booted: its clock begins anew."""
+        """Restart the boot clock, as a boot of the machine does."""
         self._epoch = self._world.now
         self._base = shows_s
 
     def read(self) -> float:
-        """Read the clock, for all who ask until it is read again."""
+        """Read the clock. The shipped code sees this value until the next reading."""
         self.reading_s = self.boot_s()
         return self.reading_s
 
-    def stood(self, seconds: float) -> None:
-        """The machine stood still, and its clock with it."""
+    def record_standstill(self, seconds: float) -> None:
+        """Record a time during which the machine and its clock were stopped."""
         self._epoch += seconds
         self.stood_s += seconds
 

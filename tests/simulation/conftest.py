@@ -1,4 +1,4 @@
-"""A pair that most scenarios begin with."""
+"""The fixture for most scenarios: a formed pair of gateways."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One gateway's PostgreSQL and its replicator, and what passes between the two of them."""
+"""A gateway's simulated PostgreSQL and database worker, and the replication between the two gateways."""
 
 from __future__ import annotations
 
@@ -21,38 +21,39 @@ EFFECT_NAMES = {
     "set_synchronous": "SetSynchronous",
     "keep": "KeepData",
 }
-#: The replicator looks at its follower this often, and a broken stream is made again this often, s.
+#: Interval of polling the follower, and of reconnecting a broken stream, s.
 LOOK_INTERVAL_S = 0.25
-#: The agent asks at each so many of these looks whether its PostgreSQL answers.
+#: The agent checks its PostgreSQL once in this many polls.
 LOOKS_OF_THE_AGENT = 4
-#: A commit is with the other gateway after this time, s.
+#: Replication delay of a commit, s.
 STREAM_S = 0.002
-#: A rejoin takes this long, s; to follow on where nothing was written meanwhile this long.
+#: Duration of a rejoin, and of resuming replication if nothing was written meanwhile, s.
 REJOIN_S = 1.5
 FOLLOW_S = 0.3
-#: So many writes that both have are kept.
+#: The number of replicated writes that are kept.
 SAFE_KEPT = 200
 
 
 @dataclass(eq=False)
 class Database:
-    """As slow or broken as a test wants it.
+    """A simulated database worker that a test can slow down or break.
 
-    :param rows: numbers of the writes that are in its tables; ``quarantine``: what was set aside at a rejoin.
+    :param rows: the numbers of the writes in its tables.
+    :param quarantine: the writes that were quarantined at a rejoin.
     :param waiting: commits that wait for the other gateway.
-    :param follows: of which term of the other gateway it has the stream.
+    :param follows: the other gateway's term that this database replicates.
     """
 
     machine: Machine
     delay_s: float = 0.015
-    broken: bool = False  #: it answers with an error
-    silent: bool = False  #: it does not answer
-    deaf: bool = False  #: nothing reaches it
-    confirms: bool = True  #: the other one has everything in time
-    term: int | None = None  #: the term for which it takes writes
-    until_s: float = 0.0  #: boot time at which the right to write ends
+    broken: bool = False  #: requests fail with an error
+    silent: bool = False  #: requests get no reply
+    deaf: bool = False  #: requests do not reach the worker
+    confirms: bool = True  #: the peer receives all writes in time
+    term: int | None = None  #: the term in which the database is writable
+    until_s: float = 0.0  #: boot time at which the write lease ends
     synchronous: bool = False
-    ignores_mode: bool = False  #: commits do not wait although they were told to
+    ignores_mode: bool = False  #: commits do not wait for the peer, even in synchronous mode
     shared: bool = False
     log: list[str] = field(default_factory=list)
     inbox: list[dict[str, Any]] = field(default_factory=list)
@@ -94,19 +95,19 @@ class Database:
                 "result": result,
                 "error": {"message": "it is down"},
             }
-            machine.world.at(self.delay_s, self.tells, message)
+            machine.world.at(self.delay_s, self.send_to_agent, message)
         return True
 
     def takes_writes(self) -> bool:
         return self.term is not None and self.machine.clocks.boot_s() < self.until_s
 
-    def tells(self, message: dict[str, Any]) -> None:
-        """Let a message arrive at the agent, if that is there still."""
+    def send_to_agent(self, message: dict[str, Any]) -> None:
+        """Deliver a message to the agent, if it is still running."""
         self.inbox.append(message)
-        self.machine.reads_database()
+        self.machine.notify_database_reply()
 
     def crash(self) -> None:
-        """The server ends at once: the right to write is gone, and who waited is told nothing."""
+        """Crash the server: the write lease is lost, and waiting commits get no answer."""
         self.term = None
         self.waiting = []
         self.follows = self.rejoins_at = None
@@ -120,7 +121,7 @@ class Database:
             self.until_s = until_s
             self.follows = self.rejoins_at = None
             if self.machine.world.replication is not None:
-                self.machine.world.replication.promoted(self)
+                self.machine.world.replication.record_promotion(self)
         return {}, ok
 
     def _is_synchronous(self, term: int) -> tuple[dict[str, Any], bool]:
@@ -141,12 +142,12 @@ class Database:
         self.term = None
         replication = self.machine.world.replication
         confirmed = self.confirms and (replication is None or replication.follower_has_all(self))
-        self._free()
+        self._release_waiting_commits()
         return {"orderly": True, "confirmed": confirmed}, True
 
     def _demote(self) -> tuple[None, bool]:
         self.term = None
-        self.waiting = []  # their sessions are ended before nobody is waited for any more: no success that is none
+        self.waiting = []  # end the waiting sessions first, so that no unreplicated commit is acknowledged
         self.synchronous = False
         return None, True
 
@@ -156,20 +157,20 @@ class Database:
             if on:
                 self.machine.world.at(2 * self.delay_s, self._probe)
             else:
-                self._free()
+                self._release_waiting_commits()
         return {"on": on}, not self.broken
 
     def _probe(self) -> None:
-        """A test commit ends, if the other gateway confirms it. The agent asks again until one has."""
+        """Run a test commit, which ends if the peer confirms it. The agent repeats the request until one ends."""
         replication = self.machine.world.replication
         if not self.synchronous or self.silent or self.broken:
             return
         if self.ignores_mode:
-            self.tells({"event": "commit", "waited": False})
+            self.send_to_agent({"event": "commit", "waited": False})
         elif replication is None or replication.follower_has_all(self):
-            self.tells({"event": "commit", "waited": True})
+            self.send_to_agent({"event": "commit", "waited": True})
 
-    def _free(self) -> None:
+    def _release_waiting_commits(self) -> None:
         replication = self.machine.world.replication
         if replication is None:
             return
@@ -180,14 +181,14 @@ class Database:
                 replication.acknowledge(number, both=True)
             elif not self.synchronous:
                 replication.acknowledge(number, both=False)
-            # else the session is ended: the client does not know
+            # otherwise the session is ended, and the client does not learn the result
 
 
 class Replication:
-    """Streams between the two databases over the sync or backup link, and what clients were told.
+    """Simulates replication over the sync or backup link, and records the acknowledged writes.
 
-    :param acknowledged: each write that a client was told to be safe; True: by both gateways.
-    :param missed: of each take-over, what it lacked although both had confirmed it.
+    :param acknowledged: each write that was acknowledged to a client; True if both gateways confirmed it.
+    :param missed: for each takeover, the writes that were missing although both gateways had confirmed them.
     """
 
     def __init__(self, world: World) -> None:
@@ -196,10 +197,10 @@ class Replication:
         self.missed: list[tuple[float, str, set[int]]] = []
         self.writes = 0
         self._looks = 0
-        world.at(LOOK_INTERVAL_S, self._look)
+        world.at(LOOK_INTERVAL_S, self._poll_replication)
 
     def write(self, machine: Machine, _guest: int) -> None:
-        """A client commits on the gateway that it reaches."""
+        """Commit a client's write on a gateway."""
         database = machine.database
         if not database.takes_writes() or database.broken or database.silent:
             return
@@ -212,85 +213,92 @@ class Replication:
             self.acknowledge(number, both=False)
         other = machine.peer.database
         if other.follows == (machine.name, database.term):
-            self.world.at(STREAM_S, self._stream, machine)
+            self.world.at(STREAM_S, self._stream_writes, machine)
 
     def acknowledge(self, number: int, both: bool) -> None:
         self.acknowledged[number] = both
 
     def follower_has_all(self, database: Database) -> bool:
-        """Return whether the other gateway has all that was written here, after it had the time to take it."""
+        """Return whether the peer has all of this gateway's writes, after it had time to replicate them."""
         machine = database.machine
         other = machine.peer.database
-        if other.follows is not None and other.follows[0] == machine.name and self._linked() and self._lives(other):
+        if (
+            other.follows is not None
+            and other.follows[0] == machine.name
+            and self._is_link_up()
+            and self._is_database_up(other)
+        ):
             other.rows |= database.rows
         return database.rows <= other.rows
 
-    def promoted(self, database: Database) -> None:
+    def record_promotion(self, database: Database) -> None:
         lacks = {number for number, both in self.acknowledged.items() if both and number not in database.rows}
         lacks -= database.machine.peer.database.quarantine | database.quarantine
         if lacks:
             self.missed.append((self.world.now, database.machine.name, lacks))
 
-    def lost(self) -> list[int]:
+    def list_lost_writes(self) -> list[int]:
         """Return acknowledged writes that no gateway has, neither in its tables nor in quarantine."""
         kept: set[int] = set()
         for machine in self.world.machines.values():
             kept |= machine.database.rows | machine.database.quarantine
         return sorted(self.acknowledged.keys() - kept)
 
-    def forgotten(self, active: Machine) -> list[int]:
+    def list_forgotten_writes(self, active: Machine) -> list[int]:
         """Return acknowledged writes that are neither on the active gateway nor in any quarantine."""
         kept = set(active.database.rows)
         for machine in self.world.machines.values():
             kept |= machine.database.quarantine
         return sorted(self.acknowledged.keys() - kept)
 
-    def _linked(self) -> bool:
+    def _is_link_up(self) -> bool:
         world = self.world
         return any(
-            all(not world.wires[name, sender].cut and world.passes(name, port, sender) for sender in "ab")
+            all(not world.wires[name, sender].cut and world.can_deliver(name, port, sender) for sender in "ab")
             for name, port in (("sync", "sync0"), ("backup", "backup0"))
         )
 
-    def _lives(self, database: Database) -> bool:
+    def _is_database_up(self, database: Database) -> bool:
         return database.machine.powered and not database.machine.paused and not database.silent and not database.broken
 
-    def _stream(self, machine: Machine) -> None:
-        """What was written is applied on the other gateway, and who waited for that is told."""
+    def _stream_writes(self, machine: Machine) -> None:
+        """Apply new writes on the peer, and acknowledge the commits that waited for them."""
         database = machine.database
         other = machine.peer.database
-        if other.follows != (machine.name, database.term) or not (self._lives(other) and self._linked()):
+        if other.follows != (machine.name, database.term) or not (self._is_database_up(other) and self._is_link_up()):
             return
         other.rows |= database.rows
-        if self._lives(database):
+        if self._is_database_up(database):
             waiting = database.waiting
             database.waiting = []
             for number in waiting:
                 self.acknowledge(number, both=True)
 
-    def _look(self) -> None:
-        """The passive gateway's replicator follows, or rejoins; the active one's tells how its follower does."""
+    def _poll_replication(self) -> None:
+        """Let the passive gateway follow or rejoin, and report the follower's state on the active gateway."""
         world = self.world
-        world.at(LOOK_INTERVAL_S, self._look)
+        world.at(LOOK_INTERVAL_S, self._poll_replication)
         self._looks += 1
         for machine in world.machines.values():
             if self._looks % LOOKS_OF_THE_AGENT == 0:
                 away = machine.database.broken or machine.database.silent
-                machine.tell(events.HealthReport(Cause(CauseKind.DATABASE), away))
+                machine.send_event(events.HealthReport(Cause(CauseKind.DATABASE), away))
             database = machine.database
             other = machine.peer.database
-            if not database.takes_writes() or not self._lives(database):
+            if not database.takes_writes() or not self._is_database_up(database):
                 continue
             self._rejoin(machine, other)
-            self._stream(machine)
+            self._stream_writes(machine)
             self._drop_replicated_writes(database, other)
-            follows = other.follows == (machine.name, database.term) and self._linked() and self._lives(other)
+            follows = (
+                other.follows == (machine.name, database.term) and self._is_link_up() and self._is_database_up(other)
+            )
             if machine.core is not None and not database.deaf:
                 caught_up = follows and database.rows <= other.rows
-                database.tells({"event": "follower", "streaming": follows, "caught_up": caught_up})
+                database.send_to_agent({"event": "follower", "streaming": follows, "caught_up": caught_up})
 
     def _rejoin(self, active: Machine, other: Database) -> None:
-        """Set aside what only the other one has, then make its tables those of the active gateway."""
+        """Quarantine the writes that only the follower has, then copy the active gateway's tables."""
         database = active.database
         core = other.machine.core
         source = (active.name, database.term or 0)
@@ -303,8 +311,8 @@ class Replication:
             and core.is_peer_fresh()
             and core.peer.role is Role.ACTIVE
             and not other.takes_writes()
-            and self._lives(other)
-            and self._linked()
+            and self._is_database_up(other)
+            and self._is_link_up()
         )
         if not able:
             other.rejoins_at = None
@@ -318,7 +326,7 @@ class Replication:
             other.term = None
 
     def _drop_replicated_writes(self, first: Database, other: Database) -> None:
-        """What both have had at one time needs no further look: the sets stay small."""
+        """Forget writes that both gateways have, to keep the sets small."""
         safe = first.rows & other.rows
         if len(safe) > SAFE_KEPT and not first.waiting:
             first.rows -= safe

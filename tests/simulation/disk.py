@@ -38,7 +38,7 @@ class NodeStore:
     reserved: int = 0
     known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
-    full: bool = False  #: nothing can be written
+    full: bool = False  #: the disk is full, and every write fails
 
     def require_space(self) -> None:
         if self.full:
@@ -70,9 +70,9 @@ class NodeStore:
 
 
 class SimulatedWriter:
-    """Writes later, one job after the other. What waits when the agent ends is lost.
+    """Runs disk writes in order, after a delay. Pending writes are lost when the agent ends.
 
-    :param delay_s: what a write takes.
+    :param delay_s: the duration of a write.
     """
 
     def __init__(self, machine: Machine, delay_s: float = 0.01) -> None:
@@ -92,19 +92,19 @@ class SimulatedWriter:
 
     def keep(self, name: str, job: Callable[[], Any]) -> None:
         self._kept[name] = job
-        self.do(lambda: self._try(name))
+        self.do(lambda: self._try_durable_write(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
-        """Events for people are written, too, but nothing depends on them."""
-        self.machine.noted(kind, severity, text, evidence)
+        """Write an event-log entry. No decision depends on it."""
+        self.machine.record_note(kind, severity, text, evidence)
 
-    def lose(self) -> None:
-        """The agent has ended: what waits is not written."""
+    def drop_pending_writes(self) -> None:
+        """Drop the pending writes, because the agent has ended."""
         self._jobs = deque()
         self._kept = {}
         self.reserved = 0
 
-    def _try(self, name: str) -> None:
+    def _try_durable_write(self, name: str) -> None:
         job = self._kept.pop(name, None)
         if job is None:
             return
@@ -112,11 +112,11 @@ class SimulatedWriter:
             job()
         except ClusterError:
             self._kept[name] = job
-            self.machine.world.at(RETRY_INTERVAL_S, self._again, name, job)
+            self.machine.world.at(RETRY_INTERVAL_S, self._retry_durable_write, name, job)
 
-    def _again(self, name: str, job: Callable[[], Any]) -> None:
+    def _retry_durable_write(self, name: str, job: Callable[[], Any]) -> None:
         if self._kept.get(name) is job:
-            self._jobs.append(lambda: self._try(name))
+            self._jobs.append(lambda: self._try_durable_write(name))
             if len(self._jobs) == 1:
                 self.machine.world.at(self.delay_s, self._write, self._jobs)
 

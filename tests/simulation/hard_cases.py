@@ -1,6 +1,6 @@
 """The hard cases: what breaks clusters of two, the rule that closes each, and the scenarios that prove it.
 
-One list, from which the promise's table is generated (:mod:`tests.tools.guarantees`) and by which a test finds each scenario.
+:mod:`tests.tools.guarantees` generates a table from this list, and a test checks that each scenario exists.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ _DEAD_AGENT = "test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_star
 
 @dataclass(frozen=True)
 class HardCase:
-    """A way in which clusters of two fail.
+    """A known failure mode of two-node clusters.
 
     :param key: a short name.
-    :param title: what happens, as a person says it.
-    :param rule: what closes it.
+    :param title: a description of the failure.
+    :param rule: the rule that prevents it.
     :param scenarios: the tests that prove it, ``file::function`` below ``tests/``.
-    :param chaos: kinds of faults of the long-running driver that bring it about in the lab.
-    :param not_simulated: why none of the scenarios is the simulator's.
-    :param not_in_chaos: why no kind of fault of that driver brings it about.
+    :param chaos: the chaos driver's kinds of faults that cause it in the lab.
+    :param not_simulated: why no scenario runs in the simulator.
+    :param not_in_chaos: why the chaos driver cannot cause it.
     """
 
     key: str
@@ -67,7 +67,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/decision/test_core.py::test_gateway_that_served_guests_wins_regardless_of_term",
             f"{_LAB}::test_a_port_that_receives_nothing_does_not_take_over",
             f"{_CASES}::test_gateway_that_served_guests_wins_a_split_brain",
-            f"{_CASES}::test_blind_port_counts_again_once_the_peer_was_seen_on_it",
+            f"{_CASES}::test_port_silence_is_trusted_again_once_the_peer_was_seen_on_it",
         ),
         ("spanning_tree", "isolated"),
     ),
@@ -106,7 +106,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "them complete.",
         (
             "replication/test_promotion.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
-            f"{_DATA}::test_a_hand_over_refuses_writes_first",
+            f"{_DATA}::test_handover_stops_writes_first",
             "lab/test_data.py::test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice",
             f"{_CASES}::test_waiting_commit_fails_when_the_gateway_is_demoted",
         ),
@@ -137,8 +137,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "These conditions only postpone a takeover. After three leases without a sign of the other gateway, the "
         "passive gateway takes over anyway. Maintenance survives a reboot and ends automatically.",
         (
-            f"{_FAULTS}::test_gates_delay_a_takeover_but_do_not_prevent_it",
-            f"{_MORE}::test_gate_stops_blocking_a_takeover_after_three_leases",
+            f"{_FAULTS}::test_takeover_blockers_delay_a_takeover_but_do_not_prevent_it",
+            f"{_MORE}::test_takeover_blocker_expires_after_three_leases",
             "unit/node/test_api.py::test_maintenance_survives_a_restart_and_expires",
             f"{_LAB}::test_maintenance_hands_over_and_blocks_takeover",
             f"{_CASES}::test_maintenance_postpones_a_claim_and_outlives_a_reboot",
@@ -156,10 +156,10 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/decision/test_core.py::test_failover_damping_doubles_and_a_manual_failover_resets_it",
             "simulation/test_services.py::test_check_that_fails_on_both_gateways_causes_no_failover",
             f"{_MORE}::test_reference_that_is_dead_for_both_causes_no_failover",
-            f"{_MORE}::test_cables_that_flap_on_both_move_the_role_ever_more_rarely",
+            f"{_MORE}::test_flapping_cables_cause_failovers_at_growing_intervals",
             f"{_LAB}::test_a_pulled_lan_cable_causes_a_failover",
             f"{_FAULTS}::test_pulled_lan_cable_causes_an_immediate_failover",
-            f"{_CASES}::test_a_flapping_check_moves_the_role_ever_less_often",
+            f"{_CASES}::test_flapping_check_causes_failovers_at_growing_intervals",
         ),
         ("pull_lan",),
     ),
@@ -205,7 +205,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_LAB}::test_frozen_agent_yields_when_thawed",
             f"{_CASES}::test_late_renewal_is_undone_at_once",
             f"{_CASES}::test_stalled_claim_yields_to_the_serving_gateway",
-            f"{_CASES}::test_a_paused_machine_whose_clock_stood_still_yields_within_a_heartbeat",
+            f"{_CASES}::test_paused_machine_with_a_stopped_clock_steps_down_within_a_heartbeat",
         ),
         ("freeze_agent", "starved", "clock_agent"),
     ),
@@ -219,7 +219,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/heartbeat/test_announcements.py::test_virtual_ips_are_announced_first_and_aliases_round_by_round",
             "unit/preflight/test_address_conflicts.py::test_probes_pass_a_switch_with_arp_inspection",
             f"{_ASKING}::test_waiting_gateway_probes_below_the_arp_rate_limit",
-            f"{_ASKING}::test_hold_probes_rarely_except_around_the_lease_end",
+            f"{_ASKING}::test_waiting_gateway_probes_rarely_except_around_the_lease_end",
             f"{_LAB}::test_known_neighbours_get_unicast_announcements",
             "lab/test_virtual_mac.py::test_a_fail_over_changes_no_neighbours_cache",
             f"{_CASES}::test_address_conflict_triggers_one_announcement_in_ten_seconds",
@@ -285,7 +285,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_CLONES}::test_claim_waits_until_the_clone_is_gone",
             f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
             f"{_CLONES}::test_active_gateway_stays_active_despite_a_clone",
-            f"{_CLONES}::test_clone_blocks_the_claim_after_a_hold",
+            f"{_CLONES}::test_clone_blocks_the_claim_after_waiting_for_the_peers_lease",
             "lab/test_clones.py::test_a_cloned_disk_stays_out_of_the_cluster",
             "lab/test_clones.py::test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone",
         ),
@@ -328,7 +328,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             f"{_FAULTS}::test_returning_gateway_does_not_fail_back",
             f"{_MORE}::test_repeatedly_rebooting_gateway_causes_no_further_failover",
-            f"{_PREFERENCE}::test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay",
+            f"{_PREFERENCE}::test_failback_to_the_preferred_gateway_happens_after_its_delay",
             f"{_PREFERENCE}::test_failback_delay_doubles_after_each_short_lived_failback",
             f"{_PREFERENCE}::test_no_failback_before_the_peer_has_every_write",
             f"{_PREFERENCE}::test_refused_failback_is_retried_with_backoff",
@@ -342,8 +342,8 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Each waits for its start-up delay. Two passive gateways compare health, data, terms and identity, in this "
         "order, and the winner takes over. If it cannot, its peer does.",
         (
-            f"{_FAULTS}::test_two_that_boot_together_end_with_one_active",
-            f"{_FAULTS}::test_two_that_boot_together_never_hold_the_address_both",
+            f"{_FAULTS}::test_simultaneous_boot_ends_with_one_active_gateway",
+            f"{_FAULTS}::test_simultaneous_boot_never_duplicates_the_address",
             "simulation/test_changes.py::test_peer_takes_over_if_the_kernel_rejects_the_address",
             f"{_LAB}::test_two_gateways_that_boot_together_elect_one_active",
         ),
@@ -355,7 +355,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "No two-node cluster can tell a dead peer from an unreachable one, so both serve (split-brain). When contact "
         "is restored, the gateway that served guests stays, and its peer's writes go to quarantine.",
         (
-            f"{_FAULTS}::test_isolation_is_the_documented_limit_and_heals_alone",
+            f"{_FAULTS}::test_total_isolation_causes_a_split_brain_that_ends_automatically",
             f"{_FAULTS}::test_deaf_passive_gateway_takes_over_and_the_peer_notices",
             f"{_FAULTS}::test_deaf_active_gateway_stays_active",
             f"{_LAB}::test_a_full_partition_causes_split_brain_and_heals",
@@ -424,7 +424,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "replayed heartbeat is not a sign of life.",
         (
             "unit/heartbeat/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
-            "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
+            "unit/heartbeat/test_datagram.py::test_malformed_datagrams_only_increment_a_drop_counter",
             f"{_LAB}::test_hostile_datagrams_change_nothing_and_cost_no_memory",
             f"{_LAB}::test_replayed_heartbeats_do_not_delay_a_failover",
             f"{_HOSTILE}::test_replay_of_an_earlier_term_causes_no_failover",

@@ -1,4 +1,4 @@
-"""Many hours: seeds spread over the cores, each kept as it ends, so that an interruption costs one seed at most."""
+"""Long runs: seeds run in parallel, and each result is stored at once, so that a run can be resumed."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from .run import Case, judged
+from .run import Case, run_and_check_determinism
 from .source import digest
 
 
-def one_seed(seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> dict[str, Any]:
-    """Run a seed; the form of a line in the state file."""
-    case = Case.of_seed(seed, minutes, heartbeat_ms, arbiter)
+def run_seed(seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> dict[str, Any]:
+    """Run a seed, and return its result as a row of the state file."""
+    case = Case.from_seed(seed, minutes, heartbeat_ms, arbiter)
     how = {"minutes": minutes, "heartbeat_ms": case.heartbeat_ms, "arbiter": case.arbiter}
-    return {**judged(case).as_dict(), **how, "source": digest()}
+    return {**run_and_check_determinism(case).as_dict(), **how, "source": digest()}
 
 
-def kept(state: Path) -> list[dict[str, Any]]:
-    """Return what was run already of the source as it is; a line that an interruption has cut short does not count."""
+def load_results(state: Path) -> list[dict[str, Any]]:
+    """Return the stored results for the current source, without lines that an interruption has truncated."""
     rows = []
     for line in state.read_text().splitlines() if state.exists() else ():
         try:
@@ -37,11 +37,11 @@ def kept(state: Path) -> list[dict[str, Any]]:
 def run_seeds(
     seconds: float, minutes: float, heartbeat_ms: int, state: Path, jobs: int, arbiter: str = "none"
 ) -> list[dict[str, Any]]:
-    """Run seeds for so many simulated seconds, those of the state file included.
+    """Run seeds until their simulated time, including stored results, reaches ``seconds``.
 
-    :param seconds: simulated; a run that something has ended early counts as a whole one.
+    :param seconds: simulated time; a run that ended early counts in full.
     """
-    done = kept(state)
+    done = load_results(state)
     finished_seeds = {row["seed"] for row in done}
     seeds: Iterator[int] = (seed for seed in count(1) if seed not in finished_seeds)
     with ProcessPoolExecutor(jobs or os.cpu_count() or 1) as pool, state.open("a") as file:
@@ -51,7 +51,7 @@ def run_seeds(
         while True:
             left = seconds - sum(row["minutes"] for row in done) * 60
             while len(running) < (jobs or os.cpu_count() or 1) and len(running) * minutes * 60 < left:
-                running.add(pool.submit(one_seed, next(seeds), minutes, heartbeat_ms, arbiter))
+                running.add(pool.submit(run_seed, next(seeds), minutes, heartbeat_ms, arbiter))
             if not running:
                 return done
             ended, running = wait(running, return_when=FIRST_COMPLETED)
@@ -64,8 +64,8 @@ def run_seeds(
                     print(f"seed {row['seed']}: VIOLATED {violation['name']}: {violation['text']}", file=sys.stderr)
 
 
-def shrinks(row: dict[str, Any]) -> str:
-    """Return the command that runs a row's seed as it was run, and shrinks what failed."""
+def build_shrink_command(row: dict[str, Any]) -> str:
+    """Return the command that reruns a row's seed and minimises its faults."""
     arbiter = row.get("arbiter", "none")
     return (
         f"python -m tests.simulation shrink --seed {row['seed']} --minutes {row['minutes']} "
@@ -74,7 +74,7 @@ def shrinks(row: dict[str, Any]) -> str:
 
 
 def summary(rows: list[dict[str, Any]]) -> dict[str, Any]:
-    """Return what all seeds came to."""
+    """Return the combined results of all seeds."""
     faults: Counter[str] = Counter()
     for row in rows:
         faults.update(row["faults"])
@@ -86,7 +86,7 @@ def summary(rows: list[dict[str, Any]]) -> dict[str, Any]:
         "terms": sum(row["terms"] for row in rows),
         "violations": sum(len(row["violations"]) for row in rows),
         "violated_seeds": [row["seed"] for row in rows if row["violations"]],
-        "shrinks": [shrinks(row) for row in rows if row["violations"]],
+        "shrinks": [build_shrink_command(row) for row in rows if row["violations"]],
         "longest": {
             name: max((row["longest"].get(name, 0.0) for row in rows), default=0.0)
             for name in ("two", "two_parted", "none")
@@ -94,15 +94,15 @@ def summary(rows: list[dict[str, Any]]) -> dict[str, Any]:
     }
 
 
-def hours(
+def run_hours(
     wanted: float, minutes: float, heartbeat_ms: int, state: Path, jobs: int, as_json: bool, arbiter: str = "none"
 ) -> int:
-    """Run so many simulated hours and print what they came to; return the exit status."""
+    """Simulate this many hours, print the summary, and return the exit status."""
     try:
         rows = run_seeds(wanted * 3600, minutes, heartbeat_ms, state, jobs, arbiter)
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)
-        rows = kept(state)
+        rows = load_results(state)
     totals = summary(rows)
     if as_json:
         print(json.dumps(totals))

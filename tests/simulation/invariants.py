@@ -1,4 +1,4 @@
-"""What must hold whatever happens: named checks with their bounds, in one table."""
+"""The invariants that every simulated run must keep, and their time limits."""
 
 from __future__ import annotations
 
@@ -17,55 +17,56 @@ from flask_hsmx_cluster.core.heartbeat.worker_clients import GRANT_MARGIN_S
 
 from .arbiter import VAIN_S, ArbiterWorld
 from .faults import Fault, settle_s
-from .kernel import latest_s
+from .kernel import max_expiry_delay_s
 from .machine import Machine
 from .operators import SOMEBODY
 from .services import SILENT_LEASES
-from .single_fault import MOVES_ALWAYS, STATED, nothing_to, parts, single_fault
+from .single_fault import MOVES_ALWAYS, STATED, cuts_all_heartbeats, get_single_fault_limits, is_harmless_with_arbiter
 from .world import World
 
-#: A fault short of a parting of the two may cause two gateways on the address for this long, s.
+#: Longest split-brain that a fault other than a partition may cause, s.
 MAX_TWO_S = 0.05
-#: Guests look anew after 5 s without an answer, once a second.
+#: Guests repeat their ARP request after 5 s without an answer, once a second.
 GUEST_WAITS_S = 8.0
-#: A pair in which the preferred gateway gets the role back is whole again so much later, s.
+#: A pair with a preferred gateway needs this much longer to converge, s.
 RETURNED_S = 5.0
 
 
-def two_after_parting_s(timing: Timing) -> float:
-    """Return how long two may hold an address once they hear each other again, s: one heartbeat, one more if lost."""
+def max_split_brain_after_partition_s(timing: Timing) -> float:
+    """Return the longest split-brain after contact returns, s: one heartbeat, plus one if it is lost."""
     return 2 * timing.interval_s + MAX_TWO_S
 
 
-def two_arbitrated_s(timing: Timing) -> float:
-    """Return how long two that hear nothing of each other may serve once both reach the arbiter, s.
+def max_split_brain_with_arbiter_s(timing: Timing) -> float:
+    """Return the longest split-brain in a partition once both gateways reach the arbiter, s.
 
-    One must notice that it is not heard, have an earlier question behind it, and ask.
+    A gateway must notice that it is not heard, finish an earlier request, and ask again.
     """
     return timing.proof_s / 2 + VAIN_S + REPLY_TIMEOUT_S + MAX_TWO_S
 
 
-def one_arbitrated_s(timing: Timing, data: bool) -> float:
-    """Return how long after the last other fault exactly one of two that are parted serves, s.
+def max_arbitration_s(timing: Timing, data: bool) -> float:
+    """Return the time after the last other fault until exactly one partitioned gateway serves, s.
 
-    A word has to end by itself, an agent listens before it asks, and what is well again counts after 5 s.
+    It covers the expiry of a grant, the start-up delay and the 5 s health recovery.
     """
     word_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
     return word_s + timing.boot_hold_s + 5 + 4 * timing.interval_s + (timing.stale_wait_s if data else 0.0)
 
 
-def served_again_s(timing: Timing, data: bool, services: bool = False) -> float:
-    """Return how long after the last fault nobody may answer, s: what is left of any is at most to boot together."""
+def max_recovery_s(timing: Timing, data: bool, services: bool = False) -> float:
+    """Return the longest outage after the last fault has ended, s. The worst case is a boot of both."""
     return bounds.bound(bounds.Fault.BOOT_TOGETHER, bounds.Site(timing, data, services)).none_s
 
 
 @dataclass(frozen=True)
 class Invariant:
-    """One check.
+    """A property that every simulated run must keep.
 
-    :param name: as violations name it.
-    :param promise: what holds, for people.
-    :param bound: of it, for people; ``bound_s``: in s for a timing, data shared or not, or None.
+    :param name: the name used in violations.
+    :param promise: a description of the property.
+    :param bound: a description of its time limit.
+    :param bound_s: returns the limit in s for a timing, with or without shared data; or None.
     """
 
     name: str
@@ -86,14 +87,14 @@ INVARIANTS: tuple[Invariant, ...] = (
         "Two that were parted (no datagram passed in one direction, or one machine stood still) and both served "
         "are one again once they hear each other.",
         "two heartbeats and 50 ms",
-        lambda timing, _data: two_after_parting_s(timing),
+        lambda timing, _data: max_split_brain_after_partition_s(timing),
     ),
     Invariant(
         "two_unattended",
         "Where an agent is dead, and the other one could not see its port, or it, or only answers that could be "
         "forged, when it claimed, or settings gave it the address later, the kernel ends its lease.",
         "a lease, the kernel's delay, and 50 ms",
-        lambda timing, _data: timing.lease_s + latest_s(timing.lease_s) + MAX_TWO_S,
+        lambda timing, _data: timing.lease_s + max_expiry_delay_s(timing.lease_s) + MAX_TWO_S,
     ),
     Invariant(
         "two_required",
@@ -105,13 +106,13 @@ INVARIANTS: tuple[Invariant, ...] = (
         "two_arbitrated",
         "Two that are parted, and both served, are one again once both reach the arbiter.",
         "half a proof, three members that do not answer, and a question",
-        lambda timing, _data: two_arbitrated_s(timing),
+        lambda timing, _data: max_split_brain_with_arbiter_s(timing),
     ),
     Invariant(
         "one_arbitrated",
         "Of two that are parted, and both reach the arbiter, exactly one serves.",
         "start-up delay, the time of a word that ends by itself, 5 s, 4 heartbeats, and the wait for older data",
-        one_arbitrated_s,
+        max_arbitration_s,
     ),
     Invariant(
         "single_fault",
@@ -128,7 +129,7 @@ INVARIANTS: tuple[Invariant, ...] = (
         "served_again",
         "After the last fault, once both agents run, it is not for long that nobody answers.",
         "as two that boot together",
-        served_again_s,
+        max_recovery_s,
     ),
     Invariant(
         "one_holder",
@@ -179,7 +180,7 @@ NAMES = tuple(invariant.name for invariant in INVARIANTS)
 
 @dataclass(frozen=True)
 class Violation:
-    """What did not hold.
+    """A failure of an invariant.
 
     :param at: s after the pair was formed.
     :param recent: the last effects and faults before it.
@@ -196,7 +197,7 @@ class Violation:
 
 @dataclass
 class Checks:
-    """Watches a world.
+    """Checks the invariants on a simulated world.
 
     :param began: when the pair was formed, s.
     """
@@ -209,73 +210,74 @@ class Checks:
         world = self.world
         self._terms: dict[Term, str] = {}
         self._last: dict[str, int] = {}
-        self._out_of_sight = False  #: the last claim was made while the other one's port, or agent, could not be seen
+        self._out_of_sight = False  #: the last claim was made while the peer's port or agent could not be observed
         for machine in world.machines.values():
             for term in machine.terms:
-                self._took(machine, term)
+                self._on_claim(machine, term)
         self._none_since: float | None = None
-        self._outages: list[tuple[float, float]] = []  #: when nobody answered, from when until when
+        self._outages: list[tuple[float, float]] = []  #: start and end of each outage
         self._two_since: float | None = None
-        self._two_until = float("-inf")  #: when two have ended to answer last
-        self._free_at = 0.0  #: from when on two are two, not the end of a parting
+        self._two_until = float("-inf")  #: when the last split-brain ended
+        self._free_at = 0.0  #: from this time on, a split-brain no longer counts as the end of a partition
         self._twice_since: float | None = None
         self.longest: dict[str, float] = {"two": 0.0, "two_parted": 0.0, "none": 0.0}
         self._missed = 0
-        self._returns: set[Term] = set()  #: terms that began because the preferred gateway was well again
+        self._returns: set[Term] = set()  #: the terms that began with a failback
         self._returned_at = float("-inf")
         self.use = world.use["a"] if isinstance(world, ArbiterWorld) else ArbiterUse.NONE
         self._stood_s = sum(machine.clocks.stood_s for machine in world.machines.values())
         self._under_way: list[Fault] = []
-        self._parted_since = float("inf")  #: since when nothing else is wrong, and both reach the arbiter
-        self._undecided_at = 0.0  #: when one of two that both serve last had no way to know better
-        world.observers.append(self._effect)
-        world.watchers.append(self._watch)
+        #: Since when the partition is the only fault, and both gateways reach the arbiter.
+        self._parted_since = float("inf")
+        self._undecided_at = 0.0  #: the last time at which a gateway in a split-brain could not have detected it
+        world.observers.append(self._on_effect)
+        world.watchers.append(self._check_state)
 
-    def violate(self, name: str, text: str) -> None:
+    def record_violation(self, name: str, text: str) -> None:
         assert name in NAMES
         self.violations.append(Violation(self.world.now - self.began, name, text, tuple(self.world.recent)))
 
     # While it runs ------------------------------------------------------------------------------------------
 
-    def parted(self) -> bool:
-        """Return whether the two cannot hear each other: in one direction nothing passes, or one stands still."""
+    def is_partitioned(self) -> bool:
+        """Return whether the gateways cannot hear each other: one direction is cut, or one gateway is stalled."""
         world = self.world
         if any(machine.paused for machine in world.machines.values()):
             return True
         return any(
             all(
-                world.wires[path.name, name].cut or not world.passes(path.name, path.port, name)
+                world.wires[path.name, name].cut or not world.can_deliver(path.name, path.port, name)
                 for path in machine.paths.values()
             )
             for name, machine in world.machines.items()
         )
 
-    def begun(self, fault: Fault) -> None:
+    def on_fault_started(self, fault: Fault) -> None:
         self._under_way.append(fault)
         self.world.watch()
 
-    def ended(self, fault: Fault) -> None:
+    def on_fault_ended(self, fault: Fault) -> None:
         self._under_way.remove(fault)
         self.world.watch()
 
-    def _watch_parting(self) -> None:
-        """Power, a cable or a membership may have changed: is this a parting, or the end of one?"""
+    def _track_partition(self) -> None:
+        """Detect the start or end of a partition after a change of power, cables or membership."""
         now = self.world.now
         timing = self.world.timing
         if self.use is not ArbiterUse.NONE:
-            self._watch_parted()
+            self._watch_arbitration()
         if self.use is ArbiterUse.REQUIRED:
             stood_s = sum(machine.clocks.stood_s for machine in self.world.machines.values())
             if stood_s > self._stood_s:
                 self._stood_s = stood_s
                 self._free_at = now + timing.give_up_s
-        elif self.parted():
+        elif self.is_partitioned():
             self._free_at = float("inf")
         elif self._free_at == float("inf"):
-            self._free_at = now + two_after_parting_s(timing)
+            self._free_at = now + max_split_brain_after_partition_s(timing)
 
-    def _watch(self) -> None:
-        self._watch_parting()
+    def _check_state(self) -> None:
+        self._track_partition()
         world = self.world
         now = self.world.now
         serving = bool(world.serving())
@@ -284,8 +286,8 @@ class Checks:
             self._none_since = None
         elif not serving and self._none_since is None:
             self._none_since = now
-        two = len({machine.held for machine in world.machines.values() if machine.answers()}) == 1 and all(
-            machine.answers() for machine in world.machines.values()
+        two = len({machine.held for machine in world.machines.values() if machine.answers_guests()}) == 1 and all(
+            machine.answers_guests() for machine in world.machines.values()
         )
         if two and self._two_since is None:
             self._two_since = now
@@ -305,202 +307,213 @@ class Checks:
 
     def _check_services(self, since: float) -> None:
         if self.world.now - max(since, self._free_at) > SILENT_LEASES * self.world.timing.lease_s:
-            self.violate("services_twice", f"for {self.world.now - since:.3f} s")
+            self.record_violation("services_twice", f"for {self.world.now - since:.3f} s")
 
     def _unattended_until(self) -> float | None:
-        """Return until when the kernel alone may hold one of the two addresses, if the claim had to be made unseeing.
+        """Return until when a dead or stalled agent's kernel may keep an address that the peer has claimed.
 
-        Its agent is dead or stands still. The lease ends that.
+        This applies if the peer could not see that gateway when it claimed. The lease limits the time.
         """
         ends = [
-            machine.leased_at + machine.leased_for_s + latest_s(machine.leased_for_s) + MAX_TWO_S
+            machine.leased_at + machine.leased_for_s + max_expiry_delay_s(machine.leased_for_s) + MAX_TWO_S
             for machine in self.world.machines.values()
-            if not self._attended(machine) or self._left_behind(machine)
+            if not self._is_agent_running(machine) or self._has_orphaned_address(machine)
         ]
-        unseen = self._out_of_sight or any(map(self._moved_in, self.world.machines.values()))
+        unseen = self._out_of_sight or any(map(self._has_moved_to_peer_address, self.world.machines.values()))
         return max(ends) if ends and unseen else None
 
-    def _left_behind(self, machine: Machine) -> bool:
-        """Return whether its kernel has an address that its agent knows nothing of: the former one died just as another
-        address came into force.
+    def _has_orphaned_address(self, machine: Machine) -> bool:
+        """Return whether the kernel has an address that the agent does not know.
+
+        That happens if the previous agent died just as the address was changed.
         """
-        return machine.holds() and machine.held != self.world.settings[machine.name][1]
+        return machine.holds_address() and machine.held != self.world.settings[machine.name][1]
 
     @staticmethod
-    def _moved_in(machine: Machine) -> bool:
-        """Return whether settings gave it another address in its term, which the other one's kernel had already."""
+    def _has_moved_to_peer_address(machine: Machine) -> bool:
+        """Return whether a settings change gave the active gateway an address that the peer's kernel already had."""
         return machine.began_at < machine.changed_at and machine.peer.leased_at < machine.changed_at
 
-    def _silenced(self, machine: Machine) -> bool:
-        """Return whether nothing but answers for the address spoke for the other one, which could be forged.
+    def _is_peer_heard_by_arp_only(self, machine: Machine) -> bool:
+        """Return whether ARP answers, which could be forged, were the peer's only sign of life.
 
-        Its agent died while its heartbeats were lost, and its kernel has an ordinary lease still.
+        The peer's agent died while its heartbeats were lost, and its kernel still has an ordinary lease.
         """
         core = machine.core
         peer = machine.peer
         alone = core is not None and core.why == ONLY_ARP_REASON
-        return alone and not self._attended(peer) and peer.leased_for_s <= self.world.timing.lease_s
+        return alone and not self._is_agent_running(peer) and peer.leased_for_s <= self.world.timing.lease_s
 
     @staticmethod
-    def _attended(machine: Machine) -> bool:
+    def _is_agent_running(machine: Machine) -> bool:
         return machine.runtime is not None and not machine.frozen and not machine.standing_still
 
     def _check_split_brain(self, since: float) -> None:
-        """Two answer: is that longer than it may be?"""
+        """Check that a split-brain does not last longer than allowed."""
         if self._two_since != since:
             return
         now = self.world.now
         if self.use is ArbiterUse.REQUIRED:
             if now - max(since, self._free_at) > 1e-6:
-                self.violate("two_required", f"both have answered for {now - since:.3f} s")
+                self.record_violation("two_required", f"both have answered for {now - since:.3f} s")
             else:
                 self.world.at(max(self._free_at - now, 0.0) + MAX_TWO_S, self._check_split_brain, since)
             return
         unattended_until = self._unattended_until()
         if unattended_until is not None and now < unattended_until:
             self.world.at(0.05, self._check_split_brain, since)
-            self._free_at = max(self._free_at, now + 0.05 + two_after_parting_s(self.world.timing))
+            self._free_at = max(self._free_at, now + 0.05 + max_split_brain_after_partition_s(self.world.timing))
             self._undecided_at = now
         elif self._free_at == float("inf"):
             self._check_split_brain_after_partition(since)
             self.world.at(0.05, self._check_split_brain, since)
         elif unattended_until is not None:
-            self.violate("two_unattended", f"both have answered for {now - since:.3f} s")
+            self.record_violation("two_unattended", f"both have answered for {now - since:.3f} s")
         elif now < self._free_at:
             self.world.at(self._free_at - now + 1e-6, self._check_split_brain, since)
         elif now - max(since, self._free_at) > MAX_TWO_S:
-            self.violate("two_holders", f"both have answered for {now - since:.3f} s")
+            self.record_violation("two_holders", f"both have answered for {now - since:.3f} s")
         elif since < self._free_at:
-            self.violate("two_after_parting", f"both still answer {two_after_parting_s(self.world.timing):.3f} s after")
+            self.record_violation(
+                "two_after_parting",
+                f"both still answer {max_split_brain_after_partition_s(self.world.timing):.3f} s after",
+            )
         else:
             self.world.at(MAX_TWO_S, self._check_split_brain, since)
 
     def _check_split_brain_after_partition(self, since: float) -> None:
-        """Two that hear nothing of each other serve: has the arbiter had the time to end that?"""
+        """Check that the arbiter ends a split-brain between partitioned gateways in time."""
         world = self.world
-        if not isinstance(world, ArbiterWorld) or not self._arbitrated(world):
+        if not isinstance(world, ArbiterWorld) or not self._can_arbiter_decide(world):
             self._undecided_at = world.now
-        elif world.now - max(since, self._undecided_at) > two_arbitrated_s(world.timing):
-            self.violate("two_arbitrated", f"both have answered for {world.now - since:.3f} s")
+        elif world.now - max(since, self._undecided_at) > max_split_brain_with_arbiter_s(world.timing):
+            self.record_violation("two_arbitrated", f"both have answered for {world.now - since:.3f} s")
 
-    def _arbitrated(self, world: ArbiterWorld) -> bool:
-        return world.decides() and all(
-            self._attended(machine) and not machine.paused for machine in world.machines.values()
+    def _can_arbiter_decide(self, world: ArbiterWorld) -> bool:
+        return world.is_arbiter_responsive() and all(
+            self._is_agent_running(machine) and not machine.paused for machine in world.machines.values()
         )
 
-    def _watch_parted(self) -> None:
-        """Look whether one serves, when two that are parted have long had nothing but the arbiter."""
+    def _watch_arbitration(self) -> None:
+        """Check that a gateway serves in a long partition in which both reach the arbiter."""
         world = self.world
         assert isinstance(world, ArbiterWorld)
-        alone = self._under_way and all(nothing_to(fault) for fault in self._under_way)
-        if alone and self.parted() and self._arbitrated(world):  # the end of one parting ends those that overlap it
+        alone = self._under_way and all(is_harmless_with_arbiter(fault) for fault in self._under_way)
+        # The end of one partition also ends those that overlap it.
+        if alone and self.is_partitioned() and self._can_arbiter_decide(world):
             if self._parted_since == float("inf"):
                 self._parted_since = world.now
-                world.at(one_arbitrated_s(world.timing, world.data), self._check_partition, world.now)
+                world.at(max_arbitration_s(world.timing, world.data), self._check_partition, world.now)
         else:
             self._parted_since = float("inf")
 
     def _check_partition(self, since: float) -> None:
         if self._parted_since == since:
             if len(serving := self.world.serving()) != 1:
-                self.violate("one_arbitrated", f"{serving or 'nobody'} served")
+                self.record_violation("one_arbitrated", f"{serving or 'nobody'} served")
             self.world.at(0.5, self._check_partition, since)
 
-    def _effect(self, machine: Machine, effect: events.Effect) -> None:
+    def _on_effect(self, machine: Machine, effect: events.Effect) -> None:
         world = self.world
-        if isinstance(effect, events.Claim) and not machine.goes_on_in(effect.term):
-            parted = self.parted() and self._attended(machine.peer)
-            unseen = not world.lan.between() or machine.peer.paused
-            lately = world.now < self._free_at  # what it decided upon is older than the claim
+        if isinstance(effect, events.Claim) and not machine.is_resuming_term(effect.term):
+            parted = self.is_partitioned() and self._is_agent_running(machine.peer)
+            unseen = not world.lan.connects_gateways() or machine.peer.paused
+            lately = world.now < self._free_at  # the evidence for the claim is older than the claim
             why = machine.core.why if machine.core is not None else ""
             by_operator = why.startswith(SOMEBODY)
-            if by_operator:  # by one who cannot know when the other agent is back
-                required = self.use is ArbiterUse.REQUIRED  # and its word is not waited for either
-                most_s = world.timing.give_up_s if required else two_after_parting_s(world.timing)
+            if by_operator:  # the claiming gateway cannot know when the peer's agent returns
+                required = self.use is ArbiterUse.REQUIRED  # and it does not wait for the peer's grant to expire either
+                most_s = world.timing.give_up_s if required else max_split_brain_after_partition_s(world.timing)
                 self._free_at = max(self._free_at, world.now + most_s)
-            hidden = self._silenced(machine) or self._left_behind(machine.peer)
+            hidden = self._is_peer_heard_by_arp_only(machine) or self._has_orphaned_address(machine.peer)
             self._out_of_sight = unseen or parted or lately or by_operator or hidden
             if why.startswith("it was the preferred gateway"):
                 self._returns.add(effect.term)
                 self._returned_at = world.now
-            self._took(machine, effect.term)
+            self._on_claim(machine, effect.term)
         replication = world.replication
         if replication is not None and len(replication.missed) > self._missed:
             self._missed = len(replication.missed)
             _at, who, numbers = replication.missed[-1]
-            self.violate("confirmed_missing", f"{who} took over without {len(numbers)} writes")
+            self.record_violation("confirmed_missing", f"{who} took over without {len(numbers)} writes")
 
-    def _took(self, machine: Machine, term: Term) -> None:
-        """A gateway becomes active."""
+    def _on_claim(self, machine: Machine, term: Term) -> None:
+        """Check the invariants that apply when a gateway becomes active."""
         name = machine.name
         if term in self._terms:
-            self.violate("term_twice", f"{name} took term {term} once more")
+            self.record_violation("term_twice", f"{name} took term {term} once more")
         if term.node != name * 32:
-            self.violate("term_twice", f"{name} took a term of the other one, {term}")
+            self.record_violation("term_twice", f"{name} took a term of the other one, {term}")
         if term.counter <= self._last.get(name, 0):
-            self.violate("term_back", f"{name} took term {term} after {self._last[name]}")
+            self.record_violation("term_back", f"{name} took term {term} after {self._last[name]}")
         self._terms[term] = name
         self._last[name] = max(self._last.get(name, 0), term.counter)
 
     # When all is quiet --------------------------------------------------------------------------------------
 
-    def whole(self) -> None:
-        """The last fault ended long enough ago: all must be well."""
+    def check_converged(self) -> None:
+        """Check that the pair has fully recovered, long enough after the last fault."""
         world = self.world
         if self._twice_since is not None:
             self._check_services(self._twice_since)
         leading = [m.name for m in world.machines.values() if m.core is not None and m.core.role is Role.ACTIVE]
         if len(leading) != 1 or world.serving() != leading:
-            self.violate("one_holder", f"active: {leading}, serving: {world.serving()}")
+            self.record_violation("one_holder", f"active: {leading}, serving: {world.serving()}")
             return
         for machine in world.machines.values():
             core = machine.core
             if core is None or (core.peer is None or not core.is_peer_fresh()) or core.maintenance:
-                self.violate("not_converged", f"{machine.name}: no agent, or it does not hear the other one")
+                self.record_violation("not_converged", f"{machine.name}: no agent, or it does not hear the other one")
                 return
             if core.health.causes and core.role is Role.ACTIVE:
-                self.violate("not_converged", f"{machine.name} is active in ill health: {core.health.causes}")
+                self.record_violation("not_converged", f"{machine.name} is active in ill health: {core.health.causes}")
         if world.replication is not None:
-            self._data_is_whole(world.machines[leading[0]])
+            self._check_data_converged(world.machines[leading[0]])
 
-    def _data_is_whole(self, machine: Machine) -> None:
+    def _check_data_converged(self, machine: Machine) -> None:
         replication = self.world.replication
         assert replication is not None
         assert machine.core is not None
-        if lost := replication.forgotten(machine):
-            self.violate("acknowledged_lost", f"{len(lost)} writes are neither there nor in quarantine: {lost[:5]}")
+        if lost := replication.list_forgotten_writes(machine):
+            self.record_violation(
+                "acknowledged_lost", f"{len(lost)} writes are neither there nor in quarantine: {lost[:5]}"
+            )
         if not machine.database.takes_writes():
-            self.violate("not_converged", f"the database of {machine.name} takes no writes")
+            self.record_violation("not_converged", f"the database of {machine.name} takes no writes")
         elif self.world.synchronous and not machine.core.data.commits_wait_for_peer():
-            self.violate("not_converged", f"writes on {machine.name} are not confirmed by both")
+            self.record_violation("not_converged", f"writes on {machine.name} are not confirmed by both")
 
-    def served_again(self, ended: float) -> None:
-        """An episode is over, and the last fault ended then."""
+    def check_service_restored(self, ended: float) -> None:
+        """Check that service resumed in time after an episode's last fault."""
         world = self.world
         ended = max(ended, *(machine.back_at for machine in world.machines.values()))
-        most_s = served_again_s(world.timing, world.data, world.services)
+        most_s = max_recovery_s(world.timing, world.data, world.services)
         none_s = sum(max(until - max(since, ended), 0.0) for since, until in self._outages)
         self._outages.clear()
         if none_s > most_s:
-            self.violate("served_again", f"nobody answered for {none_s:.3f} s after all; the bound is {most_s:.3f} s")
+            self.record_violation(
+                "served_again", f"nobody answered for {none_s:.3f} s after all; the bound is {most_s:.3f} s"
+            )
 
-    def raised(self, error: Exception) -> None:
-        """The shipped code has raised something."""
+    def record_exception(self, error: Exception) -> None:
+        """Record an exception of the shipped code as a violation."""
         where = traceback.extract_tb(error.__traceback__)[-1]
-        self.violate("raised", f"{type(error).__name__}: {error}, at {Path(where.filename).name}:{where.lineno}")
+        self.record_violation(
+            "raised", f"{type(error).__name__}: {error}, at {Path(where.filename).name}:{where.lineno}"
+        )
 
-    def guests_are_served(self, since: float) -> None:
+    def check_guests_served(self, since: float) -> None:
         for guest in self.world.lan.guests:
             if guest.served_at < since:
                 served = guest.served_at - self.began
-                self.violate("guests_served", f"guest {guest.index} was last served at {served:.1f} s")
+                self.record_violation("guests_served", f"guest {guest.index} was last served at {served:.1f} s")
 
-    def moves(self) -> int:
-        """Return how often the role has moved, less what a preferred gateway is promised."""
+    def count_failovers(self) -> int:
+        """Return the number of role changes, not counting failbacks."""
         return len([term for term in self.world.terms if term not in self._returns])
 
-    def returning(self) -> bool:
-        """Return whether a preferred gateway is getting the role back, or has just got it: that is nobody's fault."""
+    def is_failing_back(self) -> bool:
+        """Return whether a failback is in progress or has just ended."""
         cores = [machine.core for machine in self.world.machines.values() if machine.core is not None]
         passes = (
             core.active.handover is not None and core.active.handover.motive is HandoverReason.PREFERRED
@@ -509,24 +522,24 @@ class Checks:
         takes = (core.role is Role.ACTIVE and core.renewed_at is None for core in cores)
         return self.world.now < self._returned_at + RETURNED_S or any(passes) or any(takes)
 
-    def returns(self) -> int:
+    def count_failbacks(self) -> int:
         """Return how often a preferred gateway got the role back."""
-        return len(self.world.terms) - self.moves()
+        return len(self.world.terms) - self.count_failovers()
 
-    def nothing_moved(self, before: int) -> None:
-        """Since there were so many moves nothing has happened."""
-        if self.moves() != before:
-            self.violate("no_flapping", f"{self.moves() - before} moves while nothing happened")
+    def check_no_failover(self, before: int) -> None:
+        """Check that the role has not moved since the given count of failovers."""
+        if self.count_failovers() != before:
+            self.record_violation("no_flapping", f"{self.count_failovers() - before} moves while nothing happened")
 
-    def damped(self) -> bool:
-        """Return whether a move for health has lately been made, so that the next one waits (``health_flapping``)."""
+    def is_damped(self) -> bool:
+        """Return whether a recent health failover delays the next one (hard case ``health_flapping``)."""
         return any(
             machine.core and not machine.core.damping.allows(machine.core.now)
             for machine in self.world.machines.values()
         )
 
-    def stalled(self) -> bool:
-        """Return whether a machine was seen to stand still within the hour, so that silence takes longer to prove."""
+    def has_recent_stall(self) -> bool:
+        """Return whether a stall was seen within the last hour, which extends the dead time."""
         return any(machine.core and machine.core.stalls.longest_s for machine in self.world.machines.values())
 
     def knows_neighbours(self) -> bool:
@@ -534,22 +547,24 @@ class Checks:
         cores = (machine.core for machine in self.world.machines.values())
         return all(core is not None and core.ports["lan0"].neighbours.learned for core in cores)
 
-    def at_passive(self, fault: Fault, was_active: str, moves: int) -> None:
-        """An episode of one fault has ended."""
-        counts = fault.kind in STATED and fault.kind not in MOVES_ALWAYS and not parts(fault)
-        if moves and self.use is not ArbiterUse.NONE and nothing_to(fault):
-            self.violate("moved_for_nothing", f"{fault.kind} moved the role {moves} times")
+    def check_passive_fault(self, fault: Fault, was_active: str, moves: int) -> None:
+        """Check the result of a single fault on the passive gateway."""
+        counts = fault.kind in STATED and fault.kind not in MOVES_ALWAYS and not cuts_all_heartbeats(fault)
+        if moves and self.use is not ArbiterUse.NONE and is_harmless_with_arbiter(fault):
+            self.record_violation("moved_for_nothing", f"{fault.kind} moved the role {moves} times")
         elif moves and counts and fault.who != was_active:
-            self.violate("moved_for_nothing", f"{fault.kind} at the passive gateway moved the role {moves} times")
+            self.record_violation(
+                "moved_for_nothing", f"{fault.kind} at the passive gateway moved the role {moves} times"
+            )
 
-    def single(self, fault: Fault, was_active: str, stalled: bool = False) -> None:
-        """An episode of one fault has ended, which began while nothing was damped.
+    def check_single_fault(self, fault: Fault, was_active: str, stalled: bool = False) -> None:
+        """Check the limits of a single fault that began without failover damping.
 
-        :param stalled: :meth:`stalled`, when it began.
+        :param stalled: the result of :meth:`has_recent_stall` when the fault began.
         """
         world = self.world
         site = bounds.Site(world.timing, data=world.data, services=world.services)
-        limit = single_fault(fault, site, fault.who != was_active, stalled, self.use)
+        limit = get_single_fault_limits(fault, site, fault.who != was_active, stalled, self.use)
         if limit is None:
             return
         for what, found_s, most_s in (
@@ -559,4 +574,4 @@ class Checks:
         ):
             if found_s > most_s + 1e-6:
                 text = f"{fault.kind}: {what} for {found_s:.3f} s; the bound is {most_s:.3f} s"
-                self.violate("single_fault", text)
+                self.record_violation("single_fault", text)

@@ -1,4 +1,4 @@
-"""Two things that Linux does, modelled without the product's figures: it ends leases late, and it filters frames."""
+"""An independent model of two Linux behaviours: late expiry of leases, and BPF socket filters."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from functools import cache
 
 #: The choices for ``CONFIG_HZ``.
 TICKS_PER_S = (100, 250, 300, 1000)
-#: The timer for addresses: it takes what ends within 20 ms, is rounded up, and pauses after each run, s.
+#: The kernel's address timer: it expires leases 20 ms early, is rounded up, and pauses after each run, s.
 EARLY_S = 0.02
 ROUNDED_S = 0.25
 PAUSE_S = 1.0
@@ -20,8 +20,8 @@ _TAG_PRESENT = 2**32 - 0x1000 + 48
 
 
 @cache
-def latest_s(lease_s: float) -> float:
-    """Return how late the worst kernel ends a lease, s."""
+def max_expiry_delay_s(lease_s: float) -> float:
+    """Return the longest delay with which any kernel expires a lease, s."""
     return max(
         max(PAUSE_S - EARLY_S + _slot_s(PAUSE_S, hz), ROUNDED_S + _slot_s(lease_s + ROUNDED_S, hz))
         for hz in TICKS_PER_S
@@ -37,7 +37,7 @@ def _slot_s(timeout_s: float, hz: int) -> float:
 
 
 def tagged(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
-    """Return a frame with one more tag, as the outermost one."""
+    """Return the frame with an additional outer VLAN tag."""
     return frame[:12] + kind + (priority << 13 | vlan).to_bytes(2, "big") + frame[12:]
 
 

@@ -1,4 +1,4 @@
-"""The guests' network: frames, and guests with ARP caches who want to be served."""
+"""The simulated guest network: frames, and guests with ARP caches."""
 
 from __future__ import annotations
 
@@ -16,34 +16,37 @@ if TYPE_CHECKING:
     from .world import World
 
 BROADCAST = b"\xff" * 6
-#: Frames taken from a port in one turn, as in the agent, and frames that a port keeps while nobody reads.
+#: Frames read from a port per turn, as in the agent, and the size of a port's receive queue.
 FRAMES_PER_TURN = 64
 PORT_HOLDS = 500
-#: Neither a gateway nor a guest: who has it shows that the network is there.
+#: The MAC of a third host, whose frames show that the network works.
 REFERENCE = "10.0.0.1"
 REFERENCE_MAC = b"\xbb\0\0\0\0\1"
-#: Who is heard in another VLAN.
+#: The MAC of a host in another VLAN.
 ELSEWHERE_MAC = b"\xcc\0\0\0\0\1"
-#: A frame takes this long, s.
+#: Transit time of a frame, s.
 FRAME_S = 0.0005
-#: A guest does something this often, and believes in what it knows this long without an answer, s.
+#: Interval of a guest's activity, and how long it trusts its ARP entry without an answer, s.
 GUEST_INTERVAL_S = 1.0
 GUEST_BELIEVES_S = 5.0
-#: A guest keeps a neighbour this long without looking again, s.
+#: Lifetime of a guest's ARP entry, s.
 CACHE_S = 30.0
 
 
-def arp_probe(mac: bytes) -> bytes:
+def build_arp_probe(mac: bytes) -> bytes:
     """Return the bytes of a guest's ARP request from no address."""
     return BROADCAST + mac + bytes.fromhex("0806 0001 0800 06 04 0001") + mac + bytes(10) + bytes((10, 0, 0, 7))
 
 
-#: What the guests of a trunk's other VLANs send.
-TAGGED = (tagged(arp_probe(b"\xc2\0\0\0\0\1"), 100), tagged(arp_probe(b"\xc2\0\0\0\0\2"), 200, 5, SERVICE_TAG))
+#: The frames that hosts in a trunk's other VLANs send.
+TAGGED = (
+    tagged(build_arp_probe(b"\xc2\0\0\0\0\1"), 100),
+    tagged(build_arp_probe(b"\xc2\0\0\0\0\2"), 200, 5, SERVICE_TAG),
+)
 
 
-def frames_of(mac: bytes, address: str, references: bool = False) -> PortFrames:
-    """Return the frames of a port with one address: here their text says what they are."""
+def build_port_frames(mac: bytes, address: str, references: bool = False) -> PortFrames:
+    """Return fake frames for a port with one address. Each frame is a text that names its purpose."""
     reference_probes = [BROADCAST + mac + b"P" + REFERENCE.encode()] if references else []
     announcements = tuple(BROADCAST + mac + text + address.encode() for text in (b"A", b"R"))
     built = Frames(announcements, BROADCAST + mac + b"P" + address.encode())
@@ -59,7 +62,7 @@ class SimulatedPort:
         self.inbox: deque[Frame] = deque()
 
     def send(self, *arguments: Any) -> bool:
-        """Send a frame; announcements come with the port's name before it."""
+        """Send a frame. Announcements pass the port's name as the first argument."""
         machine = self.machine
         frame = arguments[-1]
         if machine.trap is not None:
@@ -69,7 +72,7 @@ class SimulatedPort:
         kind = frame[12:13]
         address = frame[13:].decode()
         lan = machine.world.lan
-        lan.asks(machine, address) if kind == b"P" else lan.announces(machine, address, frame[:6])
+        lan.send_arp_probe(machine, address) if kind == b"P" else lan.send_announcement(machine, address, frame[:6])
         return True
 
     def receive(self) -> list[Frame]:
@@ -85,7 +88,7 @@ class SimulatedPort:
 
 
 class Guest:
-    """Somebody who wants to be served, and writes.
+    """A simulated client that uses the gateway and writes to its database.
 
     :param index: its number.
     """
@@ -98,10 +101,10 @@ class Guest:
         self.known_at = float("-inf")
         self.served_at = world.now
 
-    def live(self) -> None:
-        """Be heard, look for the gateway, write."""
+    def tick(self) -> None:
+        """Send a frame, resolve the gateway's address, and write to the database."""
         world = self.world
-        world.at(GUEST_INTERVAL_S, self.live)
+        world.at(GUEST_INTERVAL_S, self.tick)
         if not world.strangers:
             return
         world.lan.broadcast(OtherFrame(self.mac))
@@ -112,11 +115,11 @@ class Guest:
             or now - max(self.served_at, self.known_at) > (GUEST_BELIEVES_S)
         ):
             self.cache = None
-            answers = [machine for machine in world.machines.values() if machine.answers()]
+            answers = [machine for machine in world.machines.values() if machine.answers_guests()]
             if answers:
                 self.learn(world.dice.choice(answers).mac)
         machine = next((machine for machine in world.machines.values() if machine.mac == self.cache), None)
-        if machine is not None and machine.answers():
+        if machine is not None and machine.answers_guests():
             self.served_at = now
             if world.replication is not None:
                 world.replication.write(machine, self.index)
@@ -127,9 +130,9 @@ class Guest:
 
 
 class Lan:
-    """The switch and who is at it besides the two gateways.
+    """The guests' switch, and the hosts on it other than the gateways.
 
-    :param guests: how many.
+    :param guests: the number of guests.
     """
 
     def __init__(self, world: World, guests: int = 2) -> None:
@@ -137,75 +140,75 @@ class Lan:
         self.answered = set(world.machines)  #: the gateways that get answers from the reference address
         self.deaf: set[str] = set()  #: gateways whose port sends, and hears nothing
         self.tagged_only: set[str] = set()  #: gateways whose port passes tagged frames, whatever ``lan_up`` says
-        self.forged_until = float("-inf")  #: until then a guest answers each question in the other gateway's name
+        self.forged_until = float("-inf")  #: until this time a guest answers each ARP probe with the peer's MAC
         self.guests = [Guest(world, index) for index in range(guests)]
         for index, guest in enumerate(self.guests):
-            world.at(GUEST_INTERVAL_S * (index + 1) / guests, guest.live)
+            world.at(GUEST_INTERVAL_S * (index + 1) / guests, guest.tick)
 
-    def trunk(self) -> None:
+    def enable_trunk(self) -> None:
         """Put other VLANs on both cables from now on. The shipped socket filter decides what the agents hear of it."""
         for frame in filter(None, (parse(received(_FILTER, data)) for data in TAGGED)):
             for machine in self.world.machines.values():
-                if self.hears(machine) or (machine.name in self.tagged_only and machine.carrier["lan0"]):
-                    self.world.at(FRAME_S, machine.sees, frame)
-        self.world.at(GUEST_INTERVAL_S / 2, self.trunk)
+                if self.can_receive(machine) or (machine.name in self.tagged_only and machine.carrier["lan0"]):
+                    self.world.at(FRAME_S, machine.receive_frame, frame)
+        self.world.at(GUEST_INTERVAL_S / 2, self.enable_trunk)
 
-    def leave(self, machine: Machine) -> None:
-        """Put a gateway's port into another VLAN, until ``lan_up`` says that it is back. Somebody is heard there."""
+    def move_to_other_vlan(self, machine: Machine) -> None:
+        """Move a gateway's port into another VLAN with other hosts, until ``lan_up`` is set again."""
         self.world.lan_up[machine.name] = False
-        self._heard_elsewhere(machine)
+        self._send_other_vlan_traffic(machine)
 
-    def _heard_elsewhere(self, machine: Machine) -> None:
+    def _send_other_vlan_traffic(self, machine: Machine) -> None:
         if not self.world.lan_up[machine.name]:
             if machine.carrier["lan0"]:
-                machine.sees(OtherFrame(ELSEWHERE_MAC))
-            self.world.at(GUEST_INTERVAL_S / 2, self._heard_elsewhere, machine)
+                machine.receive_frame(OtherFrame(ELSEWHERE_MAC))
+            self.world.at(GUEST_INTERVAL_S / 2, self._send_other_vlan_traffic, machine)
 
-    def reaches(self, machine: Machine) -> bool:
+    def reaches_guests(self, machine: Machine) -> bool:
         """Return whether frames pass between a gateway's port and the guests."""
         return machine.powered and machine.carrier["lan0"] and self.world.lan_up[machine.name]
 
-    def hears(self, machine: Machine) -> bool:
+    def can_receive(self, machine: Machine) -> bool:
         """Return whether frames arrive at a gateway's port."""
-        return self.reaches(machine) and machine.name not in self.deaf
+        return self.reaches_guests(machine) and machine.name not in self.deaf
 
-    def carries(self, sender: Machine) -> bool:
+    def carries_to_peer(self, sender: Machine) -> bool:
         """Return whether frames of a gateway arrive at the other one."""
-        return not self.world.isolated and self.reaches(sender) and self.hears(sender.peer)
+        return not self.world.isolated and self.reaches_guests(sender) and self.can_receive(sender.peer)
 
-    def between(self) -> bool:
-        """Return whether a question and its answer pass between the two gateways."""
-        return all(self.carries(machine) for machine in self.world.machines.values())
+    def connects_gateways(self) -> bool:
+        """Return whether frames pass between the two gateways in both directions."""
+        return all(self.carries_to_peer(machine) for machine in self.world.machines.values())
 
     def broadcast(self, frame: Frame, to: Machine | None = None) -> None:
-        """Let a frame of somebody else arrive at the gateways."""
+        """Deliver a third host's frame to the gateways."""
         for machine in self.world.machines.values():
-            if to in (None, machine) and self.hears(machine):
-                self.world.at(FRAME_S, machine.sees, frame)
+            if to in (None, machine) and self.can_receive(machine):
+                self.world.at(FRAME_S, machine.receive_frame, frame)
 
-    def asks(self, asker: Machine, address: str) -> None:
-        """Who has the address? The other gateway's kernel answers if it holds it; that takes two frames."""
+    def send_arp_probe(self, asker: Machine, address: str) -> None:
+        """Send an ARP probe for the address. The peer's kernel answers if it holds the address."""
         world = self.world
         holder = asker.peer
         if address == REFERENCE:
-            if asker.name in self.answered and self.hears(asker):
-                world.at(FRAME_S, asker.sees, AddressClaim(REFERENCE_MAC, address))
-        elif (world.now < self.forged_until and self.hears(asker)) or (
-            self.between()
-            and holder.holds(address)
+            if asker.name in self.answered and self.can_receive(asker):
+                world.at(FRAME_S, asker.receive_frame, AddressClaim(REFERENCE_MAC, address))
+        elif (world.now < self.forged_until and self.can_receive(asker)) or (
+            self.connects_gateways()
+            and holder.holds_address(address)
             and not holder.paused
             and world.dice.random() >= world.loss
             and world.dice.random() >= world.loss
         ):
-            world.at(FRAME_S, asker.sees, AddressClaim(holder.mac, address))
+            world.at(FRAME_S, asker.receive_frame, AddressClaim(holder.mac, address))
 
-    def announces(self, sender: Machine, address: str, to: bytes) -> None:
-        """Tell everybody, or one, who has an address."""
+    def send_announcement(self, sender: Machine, address: str, to: bytes) -> None:
+        """Announce an address to all hosts, or to one host."""
         world = self.world
-        if not self.reaches(sender):
+        if not self.reaches_guests(sender):
             return
         for guest in self.guests:
             if to in (BROADCAST, guest.mac) and world.dice.random() >= world.loss:
                 guest.learn(sender.mac)
-        if to == BROADCAST and self.between() and world.dice.random() >= world.loss:
-            world.at(FRAME_S, sender.peer.sees, AddressClaim(sender.mac, address))
+        if to == BROADCAST and self.connects_gateways() and world.dice.random() >= world.loss:
+            world.at(FRAME_S, sender.peer.receive_frame, AddressClaim(sender.mac, address))

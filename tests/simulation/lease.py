@@ -8,7 +8,7 @@ from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
 from flask_hsmx_cluster.core.linux.netlink import KernelAddress
 from flask_hsmx_cluster.errors import NetworkError
 
-from .routes import DEVICE, brings_route, on_port
+from .routes import DEVICE, adds_guest_route, place_virtual_ip
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -21,9 +21,9 @@ class SimulatedLease:
         self.machine = machine
         self.address = address
         self.keys = frozenset({(DEVICE, address)})
-        self.addresses = self.networks = [on_port(address, machine.own_address)]
+        self.addresses = self.networks = [place_virtual_ip(address, machine.own_address)]
         self.routes = ()
-        self.brings_route = brings_route(self.addresses[0])
+        self.brings_route = adds_guest_route(self.addresses[0])
         self.refused: dict[tuple[int, str], KernelRefusal] = {}
         self._held = False
 
@@ -43,10 +43,10 @@ class SimulatedLease:
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
-        machine.drops()
+        machine.drop_address()
 
     def remove(self, copies: list[KernelAddress]) -> None:
-        self.machine.drops()
+        self.machine.drop_address()
 
     def _extend(self, lease_s: float | None = None) -> None:
         machine = self.machine
@@ -59,4 +59,4 @@ class SimulatedLease:
             raise NetworkError("Permission denied")
         machine.prefixlen = self.addresses[0].interface.network.prefixlen
         machine.leased_route = self.brings_route
-        machine.leases(self.address, lease_s or machine.plan_lease_s)
+        machine.lease_address(self.address, lease_s or machine.plan_lease_s)

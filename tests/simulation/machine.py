@@ -17,7 +17,7 @@ from flask_hsmx_cluster.core.heartbeat.announcements import Announcer
 from flask_hsmx_cluster.core.heartbeat.data_freshness import FreshnessTracker
 from flask_hsmx_cluster.core.heartbeat.datagram import Codec
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime, WatchedPort, run_turn
-from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, reserve_initial_terms, start_conditions
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, build_start_conditions, reserve_initial_terms
 from flask_hsmx_cluster.core.heartbeat.status import degraded_since
 from flask_hsmx_cluster.core.heartbeat.worker_clients import (
     BEFORE_ACTIVE,
@@ -32,8 +32,8 @@ from flask_hsmx_cluster.core.linux.packet_socket import Frame
 from .clocks import Clocks
 from .database import Database
 from .disk import SimulatedWriter
-from .kernel import latest_s
-from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, frames_of
+from .kernel import max_expiry_delay_s
+from .lan import PORT_HOLDS, REFERENCE, SimulatedPort, build_port_frames
 from .lease import SimulatedLease
 from .routes import DEVICE, GUESTS, OWN_ADDRESSES
 from .services import SimulatedServices
@@ -50,14 +50,14 @@ USUALLY_LATE_S = (0.01, 0.1, 0.52)
 SLOW_TICK_INTERVAL_S = 1.0
 SLOW_TICK_TOLERANCE_S = 0.2
 MAX_SLEEP_S = 0.5
-#: What has not been read in one turn is read in the next, after this time, s.
+#: Input that one turn leaves unread is read after this delay, s.
 AGAIN_S = 0.00005
 #: A timer comes a little late, never early.
 WAKES_LATE_S = 0.00002
 
 
 class Crash(BaseException):
-    """The agent ends here and now, between two effects. No ``except Exception`` stops it."""
+    """Ends the agent between two effects. ``except Exception`` does not catch it."""
 
 
 class SimulatedRuntime(NodeRuntime):
@@ -67,12 +67,12 @@ class SimulatedRuntime(NodeRuntime):
 
     def perform(self, effects: list[events.Effect]) -> None:
         if effects:
-            self.machine.world.performed(self.machine, effects)
+            self.machine.world.record_effects(self.machine, effects)
             super().perform(effects)
 
     def _claim(self, effect: events.Claim) -> None:
         self.machine.world.released.append(effect.released)
-        self.machine.begins_term = not self.machine.goes_on_in(effect.term)
+        self.machine.begins_term = not self.machine.is_resuming_term(effect.term)
         super()._claim(effect)
 
     def _probe_addresses(self) -> None:
@@ -81,7 +81,7 @@ class SimulatedRuntime(NodeRuntime):
 
 
 class SimulatedTermMemory:
-    """What outlives the agent, but not the machine; see ``heartbeat/startup.py``."""
+    """The term record that survives an agent restart, but not a reboot; see ``heartbeat/startup.py``."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -99,8 +99,8 @@ class SimulatedTermMemory:
         term = self._term
         return term if term is not None and (term.node, term.cluster) == (node, cluster) else None
 
-    def lose(self) -> None:
-        """The machine has lost its power."""
+    def clear_on_power_loss(self) -> None:
+        """Clear the record, because the machine has lost its power."""
         self._term = None
 
 
@@ -114,10 +114,10 @@ class Machine:
         self.world = world
         self.mac = MACS[name]
         self.powered = True
-        self.frozen = False  #: its agent stands still
-        self.paused = False  #: the hypervisor holds the whole machine, kernel and all
-        self.refuses = False  #: its kernel takes no address
-        self.refuses_one = False  #: of several; the one that is looked at is there
+        self.frozen = False  #: the agent is frozen
+        self.paused = False  #: the hypervisor has paused the whole machine, including the kernel
+        self.refuses = False  #: the kernel rejects all addresses
+        self.refuses_one = False  #: the kernel rejects some addresses, but not the observed one
         self.member = True
         self.carrier = {"lan0": True, "sync0": True, "backup0": True}
         self.clocks = Clocks(world)
@@ -125,30 +125,30 @@ class Machine:
         self.leased_at = 0.0
         self.leased_for_s = 0.0
         self.lease_until = float("-inf")
-        self.own_address = OWN_ADDRESSES[name]  #: of its port to the guests; "" while that is lost
-        #: of the shared address, and whether a route came with it
+        self.own_address = OWN_ADDRESSES[name]  #: the own address of the guest port; "" while it is removed
+        #: the prefix length of the shared address, and whether it has a route
         self.prefixlen = 32
         self.leased_route = False
-        self.began_at = float("-inf")  #: when its last term began
-        self.changed_at = float("-inf")  #: when it took another address than it had before
-        self.lost_at = float("-inf")  #: when a lease ended by itself, or settings took the address away
+        self.began_at = float("-inf")  #: when this gateway's last term began
+        self.changed_at = float("-inf")  #: when this gateway last switched to another shared address
+        self.lost_at = float("-inf")  #: when a lease expired, or a settings change removed the address
         self.writer = SimulatedWriter(self)
         self.term_memory = SimulatedTermMemory(self)
         self.keeper = FreshnessTracker(self.writer)  # type: ignore[arg-type]
         self.database = Database(self)
         self.followers = SimulatedServices(self)
         self.runtime: SimulatedRuntime | None = None
-        self.trap: Callable[[], None] | None = None  #: called at each effect: crash or stand still here
-        self.standing_still = False  #: in the midst of a turn
-        self.back_at = 0.0  #: when its agent has started, or gone on from there, last
+        self.trap: Callable[[], None] | None = None  #: called at each effect, to crash or stall the agent there
+        self.standing_still = False  #: the agent is stalled in the middle of a turn
+        self.back_at = 0.0  #: when the agent last started or resumed
         self.terms: list[Term] = []
-        self.begins_term = False  #: it has claimed, and its kernel has not taken the address yet
+        self.begins_term = False  #: the core has claimed, but the kernel does not have the address yet
         self.notes: list[events.Note] = []
         self.handovers: list[events.HandoverEnded] = []
-        self.asked: list[float] = []  #: when it asked for the addresses
+        self.asked: list[float] = []  #: when this gateway probed the addresses
         self.maintenance = False
         self.ends_maintenance_at = 0.0
-        self.stopping = False  #: its agent was asked to end
+        self.stopping = False  #: the agent was asked to stop
         self.pings: Pings | None = None
         self._ready: dict[Callable[[], None], None] = {}
         self._due = self._slow_at = float("inf")
@@ -171,8 +171,8 @@ class Machine:
             now = self.clocks.boot_s()
             plan = world.plan(self.name)
             terms = reserve_initial_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
-            left_s = self.valid_s() if self.holds(plan.addresses[0]) else 0
-            start = start_conditions(
+            left_s = self.valid_s() if self.holds_address(plan.addresses[0]) else 0
+            start = build_start_conditions(
                 plan.node,
                 terms,
                 self.term_memory.recall(plan.node, CLUSTER),
@@ -187,12 +187,12 @@ class Machine:
             self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
-                self._guarded(lambda runtime: runtime.start_clean())
+                self._run_catching_crash(lambda runtime: runtime.start_clean())
             self._slow_at = self._due = now
         self.turn()
 
     def install(self, core: Core, codec: Codec) -> None:
-        """Put a core to work with sockets and hands of its own, as the agent does when settings change."""
+        """Create a runtime with new sockets for a core, as the agent does when settings change."""
         world = self.world
         plan = core.plan
         names = {path.name for path in plan.paths}
@@ -241,9 +241,11 @@ class Machine:
             path.reader = _Reader(self.runtime.receive_udp, path)
         self._port_reader = self.wire.path.reader = _Reader(self.runtime.receive_frames, self.runtime.watched["lan0"])
         self._ready.clear()
-        self.runtime.set_frames({"lan0": frames_of(self.mac, address, world.references)})
+        self.runtime.set_frames({"lan0": build_port_frames(self.mac, address, world.references)})
         for port in sorted({"lan0"} | {path.port for path in plan.paths if path.name in names}):
-            self._guarded(lambda runtime, port=port: runtime.dispatch(events.Carrier(port, self.carrier[port])))  # type: ignore[misc]
+            self._run_catching_crash(
+                lambda runtime, port=port: runtime.dispatch(events.Carrier(port, self.carrier[port]))
+            )  # type: ignore[misc]
         world.watch()
 
     def _worker_clients(self) -> dict[str, Any]:
@@ -259,18 +261,18 @@ class Machine:
         return {"database": database, "services": services, "arbiter": world.create_arbiter_client(self)}
 
     def end_agent(self) -> None:
-        """The agent's processes are gone, at once; what they had not yet written is lost."""
+        """Kill the agent's processes. Their pending writes are lost."""
         self.runtime = None
         self.trap = None
         self.standing_still = False
         self._ready.clear()
-        self.writer.lose()
+        self.writer.drop_pending_writes()
         self.followers.end()
         self.database.inbox.clear()
         self.world.watch()
 
     def turn(self) -> None:
-        """Let the agent take a turn, if it can."""
+        """Run one turn of the agent's loop, if the agent is running."""
         runtime = self.runtime
         if runtime is None or self.frozen or self.paused or self.standing_still or not self.powered:
             return
@@ -294,22 +296,22 @@ class Machine:
                 self.end_agent()
         finally:
             clocks.__exit__()
-        self.arm()
+        self.schedule_turn()
 
-    def tell(self, event: events.Event) -> None:
-        self._within(lambda runtime: runtime.dispatch(event))
+    def send_event(self, event: events.Event) -> None:
+        self._run_in_agent(lambda runtime: runtime.dispatch(event))
 
     def perform(self, effects: list[events.Effect]) -> None:
-        self._within(lambda runtime: runtime.perform(effects))
+        self._run_in_agent(lambda runtime: runtime.perform(effects))
 
-    def arm(self) -> None:
-        """Have the next turn come when it is due."""
+    def schedule_turn(self) -> None:
+        """Schedule the agent's next turn at its deadline."""
         runtime = self.runtime
         if runtime is None:
             return
         if self.frozen or self.paused or self.standing_still:
-            return  # what was due stays due
-        if runtime.core.restart.over:  # all is said, and the process ends
+            return  # a turn that was due remains due
+        if runtime.core.restart.over:  # the shutdown notice is sent, so the process ends
             self.end_agent()
             return
         self._due = min(runtime.deadline(), self._slow_at)
@@ -317,10 +319,10 @@ class Machine:
         at = max(self.clocks.true_s(min(self._due, self.clocks.boot_s() + MAX_SLEEP_S)), now) + WAKES_LATE_S
         if at < self._timer_at:
             self._timer_at = at
-            self.world.at(at - now, self._timer, at)
+            self.world.at(at - now, self._on_timer, at)
 
     def stand_still(self, seconds: float) -> None:
-        """In the midst of a turn: time passes for everybody else."""
+        """Stall the agent in the middle of a turn, while the rest of the world continues."""
         runtime = self.runtime
         self.standing_still = True
         self.world.run(seconds)
@@ -331,28 +333,28 @@ class Machine:
         self.clocks.read()
         self.world.at(0.0, self.turn)
 
-    def at_effect(self, count: int, what: Callable[[], None]) -> None:
-        """Do something before the agent's ``count``-th effect on the world outside from now on."""
+    def run_before_effect(self, count: int, what: Callable[[], None]) -> None:
+        """Run a callback just before the agent's ``count``-th next external effect."""
         left = count
 
-        def spring() -> None:
+        def trigger_trap() -> None:
             nonlocal left
             left -= 1
             if left <= 0:
                 self.trap = None
                 what()
 
-        self.trap = spring
+        self.trap = trigger_trap
 
     def crash_at_effect(self, count: int) -> None:
         def crash() -> None:
             raise Crash
 
-        self.at_effect(count, crash)
+        self.run_before_effect(count, crash)
 
     # What arrives -----------------------------------------------------------------------------------------
 
-    def arrives(self, path: str, data: bytes) -> None:
+    def receive_datagram(self, path: str, data: bytes) -> None:
         target = self.paths.get(path)
         if target is None or self.runtime is None or not self.powered or len(target.inbox) >= SOCKET_HOLDS:
             return
@@ -360,73 +362,77 @@ class Machine:
         assert target.reader is not None
         self._wake(target.reader)
 
-    def sees(self, frame: Frame) -> None:
+    def receive_frame(self, frame: Frame) -> None:
         if self.runtime is not None and self.powered and len(self.wire.inbox) < PORT_HOLDS:
             self.wire.inbox.append(frame)
             self._wake(self._port_reader)
 
-    def reads_database(self) -> None:
+    def notify_database_reply(self) -> None:
         self._wake(self._read_database)
 
-    def reads_services(self) -> None:
+    def notify_services_reply(self) -> None:
         self._wake(self._read_services)
 
-    def reads_arbiter(self) -> None:
+    def notify_arbiter_reply(self) -> None:
         self._wake(self._read_arbiter)
 
-    def hears_carrier(self, port: str, up: bool) -> None:
-        self._wake(partial(self._carrier, port, up))
+    def notify_carrier(self, port: str, up: bool) -> None:
+        self._wake(partial(self._dispatch_carrier, port, up))
 
     # The kernel -------------------------------------------------------------------------------------------
 
-    def holds(self, address: str = "") -> bool:
-        """Return whether the kernel holds a shared address: this one, or any."""
+    def holds_address(self, address: str = "") -> bool:
+        """Return whether the kernel holds the given shared address or, by default, any shared address."""
         return self.powered and self.lease_until > self.world.now and address in ("", self.held)
 
-    def answers(self) -> bool:
+    def answers_guests(self) -> bool:
         """Return whether guests who know this gateway's MAC reach the address."""
-        return self.holds() and not self.paused and self.world.lan.hears(self) and self.routed()
+        return self.holds_address() and not self.paused and self.world.lan.can_receive(self) and self.has_guest_route()
 
-    def routed(self) -> bool:
+    def has_guest_route(self) -> bool:
         """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
-        return bool(self.own_address) or (self.leased_route and self.holds())
+        return bool(self.own_address) or (self.leased_route and self.holds_address())
 
     def route_to(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
-        return SimpleNamespace(device=DEVICE if ip_address(address) in GUESTS and self.routed() else 0, local=False)
+        return SimpleNamespace(
+            device=DEVICE if ip_address(address) in GUESTS and self.has_guest_route() else 0, local=False
+        )
 
     def query(self, kind: int, request: bytes, dump: bool = False) -> list[memoryview]:
-        """Answer a dump of routing rules or routes. Nobody adds one here."""
+        """Answer a netlink dump of routing rules or routes. The simulation adds none."""
         return []
 
     def addresses(self) -> list[KernelAddress]:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []
-        return own + ([KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds() else [])
+        return own + (
+            [KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds_address() else []
+        )
 
     def set_own_address(self, present: bool) -> None:
-        """Somebody else adds or removes the port's own address."""
+        """Add or remove the port's own address, as another program would."""
         address = OWN_ADDRESSES[self.name]
         self.own_address = address if present else ""
         self.world.watch()
         self._wake(partial(self._address_event, RTM_NEWADDR if present else RTM_DELADDR, address))
 
     def flush(self) -> None:
-        """Somebody else removes the shared address."""
-        if self.holds() and not self.paused:
-            self.drops()
+        """Remove the shared address, as another program would."""
+        if self.holds_address() and not self.paused:
+            self.drop_address()
             self.lost_at = self.world.now
             self._wake(partial(self._address_event, RTM_DELADDR, self.held))
 
-    def goes_on_in(self, term: Term) -> bool:
-        """Return whether a claim is a restarted agent's, whose kernel has kept the address since: no new term.
+    def is_resuming_term(self, term: Term) -> bool:
+        """Return whether a claim only resumes the term of a restarted agent whose kernel kept the address.
 
-        A kernel tells whole seconds. The agent cannot know of a lease that ends just before it goes on; but then nobody
-        else may have become active.
+        The kernel reports whole seconds, so the agent cannot know of a lease that ended just before. In that case no
+        other gateway may have become active.
         """
         just_lost = self.world.now - self.lost_at < 1.0 and self.peer.began_at < self.lost_at
-        return term in self.terms[-1:] and (self.holds() or just_lost)
+        return term in self.terms[-1:] and (self.holds_address() or just_lost)
 
     def valid_s(self) -> int:
-        """Return the remaining lifetime as the kernel tells it: whole seconds, begun ones included."""
+        """Return the remaining lease as the kernel reports it, rounded up to whole seconds."""
         return max(0, int(self.leased_for_s) - int(self.world.now - self.leased_at))
 
     @property
@@ -434,10 +440,10 @@ class Machine:
         """Length of a lease by the settings in force here, s."""
         return self.world.plan(self.name).timing.lease_s
 
-    def leases(self, address: str, lease_s: float) -> None:
-        """Hold an address for a lease; the kernel also takes it where it had lapsed."""
+    def lease_address(self, address: str, lease_s: float) -> None:
+        """Add or renew an address with a lease. The kernel also accepts an address that had expired."""
         world = self.world
-        fresh = not self.holds(address)
+        fresh = not self.holds_address(address)
         core = self.core
         if core is not None and core.role is Role.ACTIVE and self.begins_term:
             self.begins_term = False
@@ -449,53 +455,53 @@ class Machine:
         self.held = address
         self.leased_at = world.now
         self.leased_for_s = lease_s
-        self.expires_late(world.dice.choice((*USUALLY_LATE_S, latest_s(lease_s))))
+        self.delay_lease_expiry(world.dice.choice((*USUALLY_LATE_S, max_expiry_delay_s(lease_s))))
         if fresh:
             world.watch()
-            if core is None or core.role is not Role.ACTIVE:  # others' additions are told then
+            if core is None or core.role is not Role.ACTIVE:  # the kernel then reports addresses that others add
                 self._wake(self._notify_address_change)
 
-    def expires_late(self, late_s: float) -> None:
-        """Have the kernel remove the address so long after the end of its present lease."""
+    def delay_lease_expiry(self, late_s: float) -> None:
+        """Make the kernel remove the address this long after the end of its current lease."""
         world = self.world
         self.lease_until = max(world.now, self.leased_at + self.leased_for_s / self.clocks.rate + late_s)
         if self._expiry_at > self.lease_until or self._expiry_at < world.now:
             self._expiry_at = self.lease_until
-            world.at(self.lease_until - world.now, self._expires)
+            world.at(self.lease_until - world.now, self._expire_lease)
 
     def pause(self) -> None:
-        """The hypervisor holds the whole machine."""
+        """Pause the whole machine, as a hypervisor does."""
         self.paused = True
         self.world.watch()
 
     def resume(self, stood_s: float = 0.0) -> None:
-        """It lets go.
+        """Resume the paused machine.
 
-        :param stood_s: for how long its clock stood still, too.
+        :param stood_s: how long its clock was stopped too.
         """
         self.paused = False
         if stood_s:
-            self.clocks.stood(stood_s)
+            self.clocks.record_standstill(stood_s)
             self.lease_until += stood_s
             self.leased_at += stood_s
         self.world.watch()
         if self.lease_until > float("-inf"):
             self._expiry_at = max(self.lease_until, self.world.now)
-            self.world.at(self._expiry_at - self.world.now, self._expires)
+            self.world.at(self._expiry_at - self.world.now, self._expire_lease)
         self.turn()
 
-    def drops(self) -> None:
+    def drop_address(self) -> None:
         self.lease_until = self.lost_at = float("-inf")
         self.world.watch()
 
-    def _expires(self) -> None:
+    def _expire_lease(self) -> None:
         world = self.world
         if self.paused:  # the kernel's timers stand still, too
             self._expiry_at = float("inf")
             return
         if self.lease_until > world.now:
             self._expiry_at = self.lease_until
-            world.at(self.lease_until - world.now, self._expires)
+            world.at(self.lease_until - world.now, self._expire_lease)
             return
         self._expiry_at = float("inf")
         world.watch()
@@ -506,12 +512,12 @@ class Machine:
 
     # Within -----------------------------------------------------------------------------------------------
 
-    def noted(self, kind: str, severity: Any, text: str, evidence: tuple[str, ...]) -> None:
+    def record_note(self, kind: str, severity: Any, text: str, evidence: tuple[str, ...]) -> None:
         self.notes.append(events.Note(kind, severity, text, evidence))
-        self.world.noted(self, kind, text, evidence)
+        self.world.record_note(self, kind, text, evidence)
 
     def _membership(self) -> SimpleNamespace:
-        """Return what the runtime reads of it."""
+        """Return the parts of a membership that the runtime reads."""
         return SimpleNamespace(settings=SimpleNamespace(cluster_id=CLUSTER), node_id=self.name * 32)
 
     def new_codec(self) -> Codec:
@@ -529,7 +535,7 @@ class Machine:
         )
 
     def _schedule_wakeup(self, reader: Callable[[], None]) -> None:
-        if isinstance(reader, _Reader) and reader.waits():
+        if isinstance(reader, _Reader) and reader.has_input():
             self._ready[reader] = None
             self.world.at(AGAIN_S, self.turn)
 
@@ -537,18 +543,18 @@ class Machine:
         self._ready[reader] = None
         self.turn()
 
-    def _timer(self, at: float) -> None:
+    def _on_timer(self, at: float) -> None:
         if at != self._timer_at:
             return
         self._timer_at = float("inf")
         if self.runtime is None or self.frozen or self.paused or self.standing_still:
-            return  # whoever lets it go on has it take a turn
+            return  # resuming the agent runs a turn anyway
         if self.clocks.boot_s() >= self._due:
             self.turn()
         else:
-            self.arm()
+            self.schedule_turn()
 
-    def _guarded(self, work: Callable[[SimulatedRuntime], None]) -> None:
+    def _run_catching_crash(self, work: Callable[[SimulatedRuntime], None]) -> None:
         runtime = self.runtime
         if runtime is None:
             return
@@ -558,30 +564,30 @@ class Machine:
             if self.runtime is runtime:
                 self.end_agent()
 
-    def _within(self, work: Callable[[SimulatedRuntime], None]) -> None:
-        """What other threads ask for is done at once, or in the next turn of an agent that stands still."""
+    def _run_in_agent(self, work: Callable[[SimulatedRuntime], None]) -> None:
+        """Run another thread's call at once or, if the agent is stalled, in its next turn."""
         if self.frozen or self.paused or self.standing_still:
-            self._ready[partial(self._guarded, work)] = None
+            self._ready[partial(self._run_catching_crash, work)] = None
             return
         with self.clocks:
-            self._guarded(work)
-        self.arm()
+            self._run_catching_crash(work)
+        self.schedule_turn()
 
     def _read_database(self) -> None:
-        self._take(self.runtime.database if self.runtime else None)
+        self._dispatch_worker_events(self.runtime.database if self.runtime else None)
 
     def _read_services(self) -> None:
-        self._take(self.runtime.services if self.runtime else None)
+        self._dispatch_worker_events(self.runtime.services if self.runtime else None)
 
     def _read_arbiter(self) -> None:
-        self._take(self.runtime.arbiter if self.runtime else None)
+        self._dispatch_worker_events(self.runtime.arbiter if self.runtime else None)
 
-    def _take(self, client: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
+    def _dispatch_worker_events(self, client: DatabaseClient | ServicesClient | ArbiterClient | None) -> None:
         for event in (client.receive() or ()) if client else ():
             if self.runtime:
                 self.runtime.dispatch(event)
 
-    def _carrier(self, port: str, up: bool) -> None:
+    def _dispatch_carrier(self, port: str, up: bool) -> None:
         if self.runtime:
             self.runtime.dispatch(events.Carrier(port, up))
 
@@ -607,6 +613,6 @@ class _Reader:
     def __call__(self) -> None:
         self.read(self.what)
 
-    def waits(self) -> bool:
+    def has_input(self) -> bool:
         what = self.what
         return bool(what.inbox) if isinstance(what, SimulatedPath) else bool(what.wire.inbox or what.wire.path.inbox)

@@ -1,4 +1,4 @@
-"""What operators do: the same verbs as the agent's, in its order."""
+"""Simulated operator commands, with the same steps and order as in the agent."""
 
 from __future__ import annotations
 
@@ -14,44 +14,44 @@ if TYPE_CHECKING:
     from .faults import Fault
 
 OTHER_ADDRESS = "10.0.0.111"
-#: Who has a gateway take over that waits.
+#: The name of the operator who forces takeovers.
 SOMEBODY = "somebody"
-#: An agent that stops gives a hand-over this long, s.
+#: Timeout for the handover of a stopping agent, s.
 STOP_WAITS_S = 2.0
 
 
 def fail_over(world: World, _fault: Fault) -> None:
-    """Ask whoever is active."""
+    """Request a failover from the active gateway."""
     for machine in world.machines.values():
         if machine.core is not None and machine.core.role is Role.ACTIVE and not machine.frozen:
-            machine.tell(events.FailoverRequested(HandoverReason.REQUEST))
+            machine.send_event(events.FailoverRequested(HandoverReason.REQUEST))
             return
 
 
 def take_over(world: World, fault: Fault) -> None:
-    """Somebody watches, and has the first gateway that waits for the other one take the role at once."""
+    """Force a takeover on the first gateway that is seen waiting for its peer."""
     until = world.now + fault.lasts
 
-    def look() -> None:
+    def poll() -> None:
         for machine in world.machines.values():
             if machine.core is not None and machine.core.phase in (Phase.HOLDING, Phase.WAITING):
-                machine.tell(events.TakeOverRequested(SOMEBODY))
+                machine.send_event(events.TakeOverRequested(SOMEBODY))
                 return
         if world.now < until:
-            world.at(0.1, look)
+            world.at(0.1, poll)
 
-    look()
+    poll()
 
 
 def restart_agent(world: World, fault: Fault) -> None:
-    """Ask an agent to be restarted; where it refuses it goes on."""
+    """Request a graceful restart. An agent that refuses keeps running."""
     machine = world.machines[fault.who]
     if machine.core is not None and not (machine.frozen or machine.paused or machine.standing_still):
-        machine.tell(events.RestartRequested(fault.how))
+        machine.send_event(events.RestartRequested(fault.how))
 
 
 def begin_maintenance(world: World, fault: Fault) -> None:
-    """Refused while the other one is in it; an active gateway hands over first, and stays out of it if it cannot."""
+    """Start maintenance, unless the peer is in maintenance or an active gateway cannot hand over."""
     machine = world.machines[fault.who]
     core = machine.core
     if core is None or machine.frozen or machine.maintenance or (core.peer is not None and core.peer.maintenance):
@@ -59,40 +59,40 @@ def begin_maintenance(world: World, fault: Fault) -> None:
     if core.role is Role.ACTIVE:
         before = len(machine.handovers)
         machine.ends_maintenance_at = world.now + fault.lasts
-        machine.tell(events.FailoverRequested(HandoverReason.MAINTENANCE))
-        world.at(1.0, _maintained_after, world, fault, before)
+        machine.send_event(events.FailoverRequested(HandoverReason.MAINTENANCE))
+        world.at(1.0, _enter_maintenance_after_handover, world, fault, before)
     else:
-        _maintain(world, fault.who, True)
+        _set_maintenance(world, fault.who, True)
 
 
-def _maintained_after(world: World, fault: Fault, before: int) -> None:
+def _enter_maintenance_after_handover(world: World, fault: Fault, before: int) -> None:
     machine = world.machines[fault.who]
     if len(machine.handovers) > before and machine.handovers[-1].ok and world.now < machine.ends_maintenance_at:
-        _maintain(world, fault.who, True)
+        _set_maintenance(world, fault.who, True)
 
 
-def _maintain(world: World, who: str, on: bool) -> None:
+def _set_maintenance(world: World, who: str, on: bool) -> None:
     machine = world.machines[who]
     machine.maintenance = on
-    machine.tell(events.MaintenanceSet(on))
+    machine.send_event(events.MaintenanceSet(on))
 
 
 def end_maintenance(world: World, fault: Fault) -> None:
-    """The operator ends it, or its time is over."""
-    if fault.lasts < 1.0:  # its hand-over may be under way still
-        world.at(1.0 - fault.lasts, _maintain, world, fault.who, False)
-    _maintain(world, fault.who, False)
+    """End maintenance, as an operator or its timeout does."""
+    if fault.lasts < 1.0:  # the gateway's handover may still be in progress
+        world.at(1.0 - fault.lasts, _set_maintenance, world, fault.who, False)
+    _set_maintenance(world, fault.who, False)
 
 
 def change_settings(world: World, fault: Fault) -> None:
-    """Another virtual IP, and another heartbeat, are in force on one gateway first."""
+    """Apply a new virtual IP and heartbeat interval, on one gateway before the other."""
     revision = max(world.settings[name][0] for name in world.settings) + 1
     address = OTHER_ADDRESS if world.settings[fault.who][1] == ADDRESS else ADDRESS
-    world.machines[world.other(fault.who).name].tell(events.SettingsExpected())
+    world.machines[world.other(fault.who).name].send_event(events.SettingsExpected())
     _apply_settings(world, fault.who, revision, address)
 
 
-def change_the_other(world: World, fault: Fault) -> None:
+def change_peer_settings(world: World, fault: Fault) -> None:
     revision, address = max(world.settings.values())
     for name in world.settings:
         if world.settings[name] != (revision, address):
@@ -111,14 +111,14 @@ def _apply_settings(world: World, name: str, revision: int, address: str) -> Non
 
 
 def stop_agent(world: World, fault: Fault) -> None:
-    """Hand over if active, say goodbye, end."""
+    """Hand over if the gateway is active, send the shutdown notice, and end the agent."""
     machine = world.machines[fault.who]
     if machine.runtime is None or machine.frozen or machine.paused:
         return
     runtime = machine.runtime
     machine.stopping = True
     if runtime.core.role is Role.ACTIVE:
-        machine.tell(events.FailoverRequested(HandoverReason.STOP))
+        machine.send_event(events.FailoverRequested(HandoverReason.STOP))
     _send_shutdown_notice(world, fault.who, runtime, world.now + STOP_WAITS_S)
 
 
@@ -136,8 +136,8 @@ def _send_shutdown_notice(world: World, who: str, runtime: object, until: float)
     world.kill(who)
 
 
-def leave(world: World, fault: Fault) -> None:
-    """A gateway leaves the cluster: it gives up what is shared, and the other one is alone in it."""
+def leave_cluster(world: World, fault: Fault) -> None:
+    """Remove a gateway from the cluster. It releases the shared addresses, and its peer remains alone."""
     machine = world.machines[fault.who]
     other = machine.peer
     if machine.runtime is None or other.runtime is None or not (machine.member and other.member):
@@ -151,14 +151,14 @@ def leave(world: World, fault: Fault) -> None:
     world.replan(other.name)
 
 
-def join(world: World, fault: Fault) -> None:
-    """It joins anew, with a key of its own, as one that has just started."""
+def join_cluster(world: World, fault: Fault) -> None:
+    """Let a gateway join again with a new key, as if it had just started."""
     machine = world.machines[fault.who]
     if machine.member:
         return
     busy = any(machine.frozen or machine.paused or machine.standing_still for machine in world.machines.values())
     if busy or not machine.powered or not machine.peer.powered or machine.peer.runtime is None:
-        world.at(0.5, join, world, fault)
+        world.at(0.5, join_cluster, world, fault)
         return
     reserved = machine.writer.store.reserved
     machine.writer.store = NodeStore(reserved=reserved)

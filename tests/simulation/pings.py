@@ -1,4 +1,4 @@
-"""The shipped look at what guests get, with its pings on the simulated network."""
+"""Runs the shipped reachability check with pings on the simulated network."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Pings:
-    """An agent's echo socket, and what its loop does with it once a second."""
+    """An agent's simulated ping socket, and the reachability check that uses it once a second."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
@@ -30,7 +30,12 @@ class Pings:
         world = self._machine.world
         peer = self._machine.peer
         lost = world.loss and all(world.dice.random() > (1 - world.loss) ** 2 for _ in range(2 if insist else 1))
-        if world.lan.between() and peer.answers() and peer.holds(socket.inet_ntoa(question.target)) and not lost:
+        if (
+            world.lan.connects_gateways()
+            and peer.answers_guests()
+            and peer.holds_address(socket.inet_ntoa(question.target))
+            and not lost
+        ):
             self._answers.add(question.target)
         return True
 

@@ -1,4 +1,4 @@
-"""Whether a kernel has a route to the guests without the port's own address: the shipped lease's messages decide."""
+"""Derives from the shipped lease's netlink messages whether the kernel has a route to the guests."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ _RTA_OIF = 4
 
 
 @cache
-def on_port(address: str, own: str) -> SharedAddress:
-    """Return a virtual IP as the shipped code places it beside the port's own address; "" is none."""
+def place_virtual_ip(address: str, own: str) -> SharedAddress:
+    """Return a virtual IP as the shipped code plans it for a port with this own address ("" for none)."""
     own_addresses = (PortAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
     return place_on_port(
         ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses)
@@ -28,7 +28,7 @@ def on_port(address: str, own: str) -> SharedAddress:
 
 
 @cache
-def brings_route(address: SharedAddress) -> bool:
+def adds_guest_route(address: SharedAddress) -> bool:
     """Return whether the shipped lease of an address gives the kernel a route to the guests."""
     kernel = _Netlink()
     AddressLease(kernel, [address], 2).hold()  # type: ignore[arg-type]
@@ -36,7 +36,7 @@ def brings_route(address: SharedAddress) -> bool:
 
 
 class _Netlink:
-    """Takes every request, and looks for the route."""
+    """A fake netlink socket that accepts every request, and records whether a route was added."""
 
     def __init__(self) -> None:
         self.routed = False

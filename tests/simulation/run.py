@@ -1,4 +1,4 @@
-"""One run: a pair, a seed's faults or a list of them, and whether everything held."""
+"""One simulated run: a pair of gateways, a list of faults, and the invariant checks."""
 
 from __future__ import annotations
 
@@ -22,16 +22,18 @@ from .world import World
 
 #: A gateway that starts alone with older data waits this long in simulations, s.
 STALE_WAIT_S = 10.0
-#: Crystals are this exact.
+#: Maximum drift of a simulated clock.
 DRIFT = 200e-6
-#: One seed in so many runs twice; the second time all steps of wall clocks are multiplied by this.
+#: One seed in this many runs twice. The second run multiplies all wall-clock steps by this factor.
 COMPARED_EVERY = 20
 OTHER_WALL = -7.5
 
 
 @dataclass(frozen=True)
 class Case:
-    """What is run. ``data`` and ``services`` say what the pair shares; ``faults`` None: drawn from the seed.
+    """The configuration of one simulated run.
+
+    ``data`` and ``services`` say what the pair shares. If ``faults`` is None, they are drawn from the seed.
 
     :param arbiter: how the pair uses one: a name of :class:`ArbiterUse`, in small letters.
     :param preferred: the gateway that gets the role back; "": none.
@@ -48,8 +50,8 @@ class Case:
     preferred: str = ""
 
     @classmethod
-    def of_seed(cls, seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> Case:
-        """Return what a seed runs: some pairs share a database, some have services, some prefer a gateway.
+    def from_seed(cls, seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> Case:
+        """Return a seed's case. The seed chooses shared data, services and a preferred gateway.
 
         :param heartbeat_ms: 0: one between 100 ms and 1 s, that the seed chooses.
         :param arbiter: "either": asked or required, as the seed chooses.
@@ -61,7 +63,7 @@ class Case:
         data = dice.random() < 0.6
         services = dice.random() < 0.4
         preferred = dice.choice(["", "", "a", "b"])
-        lease_s = dice.choice([2.0, 2.0, 4.0, 8.0])  # a change of settings halves it where it can
+        lease_s = dice.choice([2.0, 2.0, 4.0, 8.0])  # a settings change halves the heartbeat interval if possible
         return cls(seed, minutes, heartbeat_ms, data, services, lease_s, arbiter=arbiter, preferred=preferred)
 
     @property
@@ -72,8 +74,8 @@ class Case:
         lease_s = max(self.lease_s, 4 * self.heartbeat_ms / 1000)
         return Timing(interval_s=self.heartbeat_ms / 1000, lease_s=lease_s, stale_wait_s=STALE_WAIT_S)
 
-    def drawn(self) -> Case:
-        """Return the same case with its faults."""
+    def with_drawn_faults(self) -> Case:
+        """Return this case with its faults drawn from the seed."""
         if self.faults is not None:
             return self
         seconds = self.minutes * 60
@@ -82,7 +84,11 @@ class Case:
         return replace(self, faults=tuple(faults))
 
     def write(self, path: Path, about: str = "") -> None:
-        data = {"about": about, **asdict(self), "faults": [fault.as_dict() for fault in self.drawn().faults or ()]}
+        data = {
+            "about": about,
+            **asdict(self),
+            "faults": [fault.as_dict() for fault in self.with_drawn_faults().faults or ()],
+        }
         path.write_text(json.dumps(data, indent=1) + "\n")
 
     @classmethod
@@ -94,7 +100,7 @@ class Case:
 
 @dataclass
 class Outcome:
-    """What came of a run.
+    """The result of a simulated run.
 
     :param seconds: simulated; ``faults``: injected, by kind; ``longest``: two, two_parted, none, in s.
     :param digest: of every effect, with its time, and of every datagram.
@@ -130,17 +136,17 @@ def lossy(seed: int, minutes: float, loss: float = 0.2, jitter_s: float = 0.05) 
 
 
 def run(case: Case, wall_factor: float = 1.0) -> Outcome:
-    """Run a case until its time is over, or something does not hold.
+    """Run a case until its time is over or an invariant is violated.
 
-    :param wall_factor: by which the steps of wall clocks are other ones; nothing may depend on it.
+    :param wall_factor: multiplies all wall-clock steps; the result must not depend on it.
     """
-    case = case.drawn()
-    with quiet():
+    case = case.with_drawn_faults()
+    with suppress_logging():
         return _run(case, wall_factor)
 
 
-def judged(case: Case) -> Outcome:
-    """Run a case; of some seeds twice, with other steps of the wall clocks: every effect and datagram is the same."""
+def run_and_check_determinism(case: Case) -> Outcome:
+    """Run a case. Some seeds run again with other wall-clock steps, and must give identical effects."""
     outcome = run(case)
     if outcome.violations or case.seed % COMPARED_EVERY:
         return outcome
@@ -152,8 +158,8 @@ def judged(case: Case) -> Outcome:
 
 
 @contextlib.contextmanager
-def quiet() -> Iterator[None]:
-    """What the shipped code logs of faults is no news here."""
+def suppress_logging() -> Iterator[None]:
+    """Suppress the shipped code's log messages, because faults are expected here."""
     log = logging.getLogger("flask_hsmx_cluster")
     before = log.level
     log.setLevel(logging.CRITICAL + 1)
@@ -165,7 +171,7 @@ def quiet() -> Iterator[None]:
 
 def _run(case: Case, wall_factor: float) -> Outcome:
     assert case.faults is not None
-    world = _world(case)
+    world = _create_world(case)
     for machine in world.machines.values():
         machine.clocks.rate = 1 + world.dice.uniform(-DRIFT, DRIFT)
         machine.clocks.boot(world.dice.uniform(5, 1e6))
@@ -175,15 +181,15 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     world.wall_factor = wall_factor
     world.references = True
     world.preferred = case.preferred
-    world.lan.trunk()
+    world.lan.enable_trunk()
     checks = Checks(world, world.now)
     injected = Counter[str]()
     try:
         world.form()
         checks.began = world.now
-        _live(case, world, checks, injected)
-    except Exception as error:  # a defect of the core is a violation: kept, shrunk and played again as any other one
-        checks.raised(error)
+        _play_all_episodes(case, world, checks, injected)
+    except Exception as error:  # an exception counts as a violation, so it is stored, shrunk and replayed
+        checks.record_exception(error)
     return Outcome(
         case.seed,
         world.now - checks.began,
@@ -196,18 +202,18 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     )
 
 
-def _live(case: Case, world: World, checks: Checks, injected: Counter[str]) -> None:
-    """Let all faults happen, and the rest of the time pass."""
+def _play_all_episodes(case: Case, world: World, checks: Checks, injected: Counter[str]) -> None:
+    """Play all episodes of faults, then run for the remaining time."""
     settle = settle_s(world.timing, case.data)
-    for episode in episodes(case.faults or (), settle):
-        _play(world, checks, episode, injected, settle)
+    for episode in split_into_episodes(case.faults or (), settle):
+        _play_episode(world, checks, episode, injected, settle)
         if checks.violations:
             return
     world.run(max(0.0, checks.began + case.minutes * 60 - world.now))
-    checks.whole()
+    checks.check_converged()
 
 
-def _world(case: Case) -> World:
+def _create_world(case: Case) -> World:
     shares = {"data": case.data, "services": case.services, "replicates": case.data}
     if case.use is ArbiterUse.NONE:
         return World(case.seed, case.timing(), **shares)
@@ -216,11 +222,11 @@ def _world(case: Case) -> World:
     return world
 
 
-def episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
-    """Divide faults into groups with quiet between them."""
+def split_into_episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
+    """Split faults into groups that are separated by fault-free periods."""
     groups: list[list[Fault]] = []
     end = float("-inf")
-    for fault in sorted(faults, key=lambda one: one.at):
+    for fault in sorted(faults, key=lambda fault: fault.at):
         if not groups or fault.at > end + apart_s:
             groups.append([])
         groups[-1].append(fault)
@@ -228,55 +234,56 @@ def episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
     return groups
 
 
-def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[str], settle: float) -> None:
-    """Wait until an episode begins, let it happen, and look whether the pair is whole after it."""
-    moves = checks.moves()
+def _play_episode(world: World, checks: Checks, episode: list[Fault], injected: Counter[str], settle: float) -> None:
+    """Play one episode of faults, and check that the pair converges afterwards."""
+    moves = checks.count_failovers()
     world.run(max(0.0, checks.began + episode[0].at - world.now - 1e-4))
-    checks.nothing_moved(moves)
+    checks.check_no_failover(moves)
     world.reset_measurements()
     world.watch()
-    stalled = checks.stalled()
+    stalled = checks.has_recent_stall()
     serving = "".join(world.serving())
-    has_bound = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
-    returns = checks.returns()
+    has_bound = not checks.is_damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
+    returns = checks.count_failbacks()
     for fault in episode:
-        world.at(max(0.0, checks.began + fault.at - world.now), _begin, world, checks, fault, injected)
+        world.at(max(0.0, checks.began + fault.at - world.now), _begin_fault, world, checks, fault, injected)
     end = max(fault.at + fault.lasts for fault in episode)
-    _until(world, checks, checks.began + end + settle)
+    _run_until(world, checks, checks.began + end + settle)
     late = world.now + 2 * RETURNED_S
-    while checks.returning() and world.now < late and not checks.violations:
-        _until(world, checks, world.now + 0.5)
+    while checks.is_failing_back() and world.now < late and not checks.violations:
+        _run_until(world, checks, world.now + 0.5)
     if checks.violations:
         return
-    checks.whole()
-    checks.served_again(checks.began + end)
+    checks.check_converged()
+    checks.check_service_restored(checks.began + end)
     checks.longest["none"] = max(checks.longest["none"], world.none_longest)
-    if len(episode) == 1 and checks.returns() == returns:  # else the role was somewhere else when it happened
-        checks.at_passive(episode[0], serving, checks.moves() - moves)
+    # Otherwise the other gateway was active when the fault began.
+    if len(episode) == 1 and checks.count_failbacks() == returns:
+        checks.check_passive_fault(episode[0], serving, checks.count_failovers() - moves)
         if has_bound:
-            checks.single(episode[0], serving, stalled)
+            checks.check_single_fault(episode[0], serving, stalled)
     whole_at = world.now
-    moves = checks.moves()
+    moves = checks.count_failovers()
     if not checks.violations:
-        _until(world, checks, world.now + min(GUEST_WAITS_S, 2.9))
-        checks.guests_are_served(whole_at - GUEST_WAITS_S)
-        checks.nothing_moved(moves)
+        _run_until(world, checks, world.now + min(GUEST_WAITS_S, 2.9))
+        checks.check_guests_served(whole_at - GUEST_WAITS_S)
+        checks.check_no_failover(moves)
 
 
-def _begin(world: World, checks: Checks, fault: Fault, injected: Counter[str]) -> None:
+def _begin_fault(world: World, checks: Checks, fault: Fault, injected: Counter[str]) -> None:
     injected[fault.kind] += 1
     world.recent.append(f"{world.now:.6f} -- {fault.kind} {fault.who} {fault.which} {fault.how} for {fault.lasts} s")
     inject(world, fault)
-    checks.begun(fault)
-    world.at(fault.lasts, _ended, world, checks, fault)
+    checks.on_fault_started(fault)
+    world.at(fault.lasts, _end_fault, world, checks, fault)
 
 
-def _ended(world: World, checks: Checks, fault: Fault) -> None:
+def _end_fault(world: World, checks: Checks, fault: Fault) -> None:
     world.recent.append(f"{world.now:.6f} -- {fault.kind} {fault.who} has ended")
-    checks.ended(fault)
+    checks.on_fault_ended(fault)
 
 
-def _until(world: World, checks: Checks, end: float) -> None:
-    """Let time pass, but no longer than until something does not hold."""
+def _run_until(world: World, checks: Checks, end: float) -> None:
+    """Run until the given time, or until an invariant is violated."""
     while world.now < end and not checks.violations:
         world.run(min(2.0, end - world.now))

@@ -1,4 +1,4 @@
-"""What follows the role on one gateway: services and hooks, as slow as a test wants them."""
+"""A gateway's simulated services and hooks, with configurable delays."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.rpc.worker_api import SetStage
 if TYPE_CHECKING:
     from .machine import Machine
 
-#: What runs on one gateway only ends with its agent, and when that is silent for this part of a lease.
+#: Active-only services stop with their agent, or when it is silent for this fraction of a lease.
 SILENT_LEASES = 0.75
 
 
@@ -22,8 +22,8 @@ class SimulatedServices:
 
     machine: Machine
     delay_s: float = 0.03
-    hang: bool = False  #: they never answer
-    on: bool = False  #: what runs on the active gateway only runs, or is about to
+    hang: bool = False  #: the hooks never finish
+    on: bool = False  #: the active-only services are running or starting
     log: list[str] = field(default_factory=list)
     inbox: list[dict[str, Any]] = field(default_factory=list)
     _stage: str = ""
@@ -73,7 +73,7 @@ class SimulatedServices:
 
     def _answer(self, message: dict[str, Any]) -> None:
         self.inbox.append(message)
-        self.machine.reads_services()
+        self.machine.notify_services_reply()
 
     def _switch(self, on: bool) -> None:
         world = self.machine.world

@@ -1,4 +1,4 @@
-"""Shrinking: the few faults of a failing seed that suffice for the same violation."""
+"""Reduces a failing seed to the fewest faults that cause the same violation."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from .faults import Fault
-from .run import Case, judged
+from .run import Case, run_and_check_determinism
 
-#: A run ends so long after its last fault, minutes.
+#: A run ends this many minutes after its last fault.
 AFTER_MINUTES = 1.0
 
 
-def fails(case: Case, name: str) -> bool:
+def violates_invariant(case: Case, name: str) -> bool:
     """Return whether a case breaks this invariant."""
-    return any(violation.name == name for violation in judged(case).violations)
+    return any(violation.name == name for violation in run_and_check_determinism(case).violations)
 
 
 def shrink(case: Case) -> tuple[Case, str] | None:
@@ -22,23 +22,23 @@ def shrink(case: Case) -> tuple[Case, str] | None:
 
     Halves first, then single faults (delta debugging), then shorter ones.
     """
-    case = case.drawn()
-    outcome = judged(case)
+    case = case.with_drawn_faults()
+    outcome = run_and_check_determinism(case)
     if not outcome.violations:
         return None
     violation = outcome.violations[0]
     faults = tuple(fault for fault in case.faults or () if fault.at <= violation.at)
 
-    def with_these(some: tuple[Fault, ...]) -> Case:
+    def with_faults(some: tuple[Fault, ...]) -> Case:
         end = max((fault.at + fault.lasts for fault in some), default=0.0)
         return replace(case, faults=some, minutes=end / 60 + AFTER_MINUTES)
 
-    faults = _fewest(faults, lambda some: bool(some) and fails(with_these(some), violation.name))
-    faults = _shortest(faults, lambda some: fails(with_these(some), violation.name))
-    return with_these(faults), violation.name
+    faults = _minimise_faults(faults, lambda some: bool(some) and violates_invariant(with_faults(some), violation.name))
+    faults = _minimise_durations(faults, lambda some: violates_invariant(with_faults(some), violation.name))
+    return with_faults(faults), violation.name
 
 
-def _fewest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # type: ignore[no-untyped-def]
+def _minimise_faults(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # type: ignore[no-untyped-def]
     parts = 2
     while len(faults) > 1:
         size = max(1, len(faults) // parts)
@@ -55,9 +55,9 @@ def _fewest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # typ
     return faults
 
 
-def _shortest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # type: ignore[no-untyped-def]
-    """Begin at once, and let each last as short as it may."""
-    if not faults:  # it fails without any
+def _minimise_durations(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # type: ignore[no-untyped-def]
+    """Start the faults immediately, and shorten each as far as the case still fails."""
+    if not faults:  # the case fails without any fault
         return faults
     early = faults[0].at - 1.0
     moved = tuple(replace(fault, at=round(fault.at - early, 4)) for fault in faults)
@@ -73,7 +73,7 @@ def _shortest(faults: tuple[Fault, ...], fails_still) -> tuple[Fault, ...]:  # t
 
 
 def shrink_to_file(case: Case, path: Path) -> int:
-    """Write what suffices; return the exit status."""
+    """Write the minimal failing case to a file, and return the exit status."""
     shrunk = shrink(case)
     if shrunk is None:
         print(f"seed {case.seed}: everything held")

@@ -1,4 +1,4 @@
-"""What a single fault may cost: of nobody, or of two, on the address, as the product states it."""
+"""The documented outage and split-brain limits for each single fault."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.decision.passive import PROBE_INTERVAL_S
 from .arbiter import ROUND_TRIP_S
 from .faults import NEEDS_ARBITER, Fault
 
-#: What a single fault is to the product, which states what it may cost with everything else whole.
+#: The documented fault that each simulated single fault corresponds to.
 STATED: dict[str, bounds.Fault] = {
     "power_off": bounds.Fault.POWER_OFF,
     "kill": bounds.Fault.AGENT_THAWED,
@@ -57,21 +57,21 @@ STATED: dict[str, bounds.Fault] = {
     "boot_both": bounds.Fault.BOOT_TOGETHER,
     "isolation": bounds.Fault.ISOLATION,
 }
-#: What leaves the other gateway to take over alone, and so to ask the arbiter.
+#: The faults after which the peer takes over alone, and so asks the arbiter.
 ALONE = {bounds.Fault.POWER_OFF, bounds.Fault.AGENT_THAWED, bounds.Fault.PAUSE}
-#: What is meant for, or happens to, the pair, not one gateway.
+#: The faults that affect the pair rather than one gateway.
 MOVES_ALWAYS = {"fail_over", "boot_both", "isolation"}
-#: An agent that is restarted on purpose is back in time if so much of the time that it named is left, s.
+#: A restarted agent counts as back in time if this much of its announced time is left, s.
 IN_TIME_S = 0.3
-#: An agent that dies between a renewal and the heartbeat that tells of it: "a death in the wrong moment" there.
+#: Allowance for an agent that dies between a renewal and the heartbeat that reports it.
 WRONG_MOMENT_S = 0.5
 
 
 @dataclass(frozen=True)
 class Limits:
-    """The longest outage, and the longest time on two, that the product states for a single fault, s.
+    """The documented longest outage and longest split-brain of a single fault, s.
 
-    :param two_after_s: the same, counted from the end of the fault, where two serve while it lasts.
+    :param two_after_s: the longest split-brain after the fault's end, if both gateways serve while it lasts.
     """
 
     none_s: float
@@ -79,48 +79,48 @@ class Limits:
     two_after_s: float = bounds.NEVER
 
 
-def parts(fault: Fault) -> bool:
-    """Return whether a fault takes every heartbeat of a direction, and leaves guests' network as it is."""
+def cuts_all_heartbeats(fault: Fault) -> bool:
+    """Return whether a fault blocks all heartbeats in one direction, but leaves the guests' network intact."""
     return fault.kind == "cut" and fault.which == "all"
 
 
-def single_fault(
+def get_single_fault_limits(
     fault: Fault, site: bounds.Site, passive: bool = False, stalled: bool = False, use: ArbiterUse = ArbiterUse.NONE
 ) -> Limits | None:
-    """Return what a single fault may cost; None where nothing is stated.
+    """Return the documented limits of a single fault; None if there are none.
 
-    :param passive: it happens to the passive gateway.
-    :param stalled: a machine has stood still within the last hour.
-    :param use: of an arbiter, whose question and answer a take-over waits for.
+    :param passive: the fault affects the passive gateway.
+    :param stalled: a machine has stalled within the last hour.
+    :param use: how the arbiter is used; a takeover waits for its reply.
     """
-    if use is not ArbiterUse.NONE and nothing_to(fault):
+    if use is not ArbiterUse.NONE and is_harmless_with_arbiter(fault):
         return Limits(0.0, 0.0)
-    limit = _without_arbiter(fault, site, passive, stalled)
+    limit = _get_limits_without_arbiter(fault, site, passive, stalled)
     if limit is None or use is ArbiterUse.NONE or passive or STATED.get(fault.kind) not in ALONE:
         return limit
     asked_s = ROUND_TRIP_S + site.late_s
     if use is ArbiterUse.ASKED:
         return replace(limit, none_s=limit.none_s + asked_s)
-    steps = (bounds.message(site), bounds.probing(site), *bounds.claim_steps(site))
+    steps = (bounds.message_step(site), bounds.probe_round_step(site), *bounds.claim_steps(site))
     wakes_s = min(site.timing.interval_s, PROBE_INTERVAL_S)
     least_s = site.timing.give_up_s + wakes_s + asked_s + sum(step.seconds for step in steps)
-    if fault.lasts < least_s:  # it is back before that
-        least_s += _back_early_s(site)
+    if fault.lasts < least_s:  # the gateway returns before the peer takes over
+        least_s += _early_return_outage_s(site)
     return replace(limit, none_s=max(limit.none_s + asked_s, least_s))
 
 
-def _back_early_s(site: bounds.Site) -> float:
-    """Return what a gateway costs that is back just before the other one takes over, s."""
+def _early_return_outage_s(site: bounds.Site) -> float:
+    """Return the outage caused by a gateway that returns just before its peer takes over, s."""
     return bounds.bound(bounds.Fault.POWER_BLINK, site).none_s - bounds.bound(bounds.Fault.POWER_OFF, site).none_s
 
 
-def nothing_to(fault: Fault) -> bool:
-    """Return whether a pair with an arbiter goes on as it is: it has the arbiter or itself left."""
-    return fault.kind in NEEDS_ARBITER or fault.kind == "isolation" or parts(fault)
+def is_harmless_with_arbiter(fault: Fault) -> bool:
+    """Return whether a fault leaves a pair with an arbiter unaffected: the arbiter or peer contact remains."""
+    return fault.kind in NEEDS_ARBITER or fault.kind == "isolation" or cuts_all_heartbeats(fault)
 
 
-def _of_an_agent(fault: Fault, site: bounds.Site) -> bounds.Fault:
-    """Return what it is that an agent ends or stands still for so long."""
+def _classify_agent_fault(fault: Fault, site: bounds.Site) -> bounds.Fault:
+    """Return the documented fault that matches an agent that is dead or frozen for this long."""
     if fault.kind == "agent_restart":
         in_time = fault.lasts < int(fault.how) - IN_TIME_S  # kernels lease whole seconds
         return bounds.Fault.RESTART if in_time else bounds.Fault.AGENT_THAWED
@@ -130,32 +130,32 @@ def _of_an_agent(fault: Fault, site: bounds.Site) -> bounds.Fault:
     return bounds.Fault.AGENT_DEAD if fault.lasts > taken_over_s else bounds.Fault.AGENT_THAWED
 
 
-def _without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bool) -> Limits | None:
+def _get_limits_without_arbiter(fault: Fault, site: bounds.Site, passive: bool, stalled: bool) -> Limits | None:
     kind = STATED.get(fault.kind)
-    if parts(fault):
+    if cuts_all_heartbeats(fault):
         kind = bounds.Fault.SILENCED if fault.how else None
     if kind is None:
         return None
-    if passive and fault.kind not in MOVES_ALWAYS and not parts(fault):
+    if passive and fault.kind not in MOVES_ALWAYS and not cuts_all_heartbeats(fault):
         kind = bounds.Fault.PASSIVE
     elif kind is bounds.Fault.AGENT_THAWED:
-        kind = _of_an_agent(fault, site)
+        kind = _classify_agent_fault(fault, site)
     documented = bounds.bound(kind, site)
     none_s = documented.none_s
     two_s = documented.two_s
     match kind:
         case bounds.Fault.POWER_OFF:
             noticed_s = bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s if stalled else none_s
-            if fault.lasts < noticed_s:  # it is back before that
-                noticed_s += _back_early_s(site)
+            if fault.lasts < noticed_s:  # the agent returns before the peer takes over
+                noticed_s += _early_return_outage_s(site)
             none_s = noticed_s
         case bounds.Fault.AGENT_DEAD if fault.kind == "late_lease":
-            pass  # it dies between two turns, so it has told of its last renewal
+            pass  # the agent dies between two turns, so it has reported its last renewal
         case bounds.Fault.AGENT_DEAD | bounds.Fault.AGENT_THAWED:
             none_s += WRONG_MOMENT_S
         case bounds.Fault.PAUSE if stalled:
             none_s = max(none_s, bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s)
-        case bounds.Fault.BOOT_TOGETHER:  # which is counted from when the later one starts
+        case bounds.Fault.BOOT_TOGETHER:  # this bound counts from the start of the later gateway
             none_s += fault.lasts + fault.how
         case bounds.Fault.SILENCED | bounds.Fault.ISOLATION:
             return Limits(none_s, two_s, bounds.bound(bounds.Fault.HEALED, site).two_s)

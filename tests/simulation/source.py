@@ -1,4 +1,4 @@
-"""What is simulated, as it is now: figures of it stay valid over all commits that do not touch it."""
+"""A hash of the simulated source. Stored results stay valid while it is unchanged."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ for name, module in sorted(sys.modules.items()):
 
 @cache
 def digest() -> str:
-    """Return what changes with each file that a run imports: the shipped ones, and the simulator's own."""
+    """Return a hash of all files that a run imports, both shipped and simulator code."""
     listing = [sys.executable, "-c", IMPORTED]
     files = subprocess.run(listing, cwd=REPOSITORY, check=True, capture_output=True, text=True).stdout.splitlines()
     combined = hashlib.sha256()

@@ -1,4 +1,4 @@
-"""An arbiter: what it decides, what happens while it is away, and that nothing else changes."""
+"""The arbiter's decisions, the behaviour while it is unreachable, and its lack of effect otherwise."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ REQUIRED = ArbiterUse.REQUIRED
 USES = [ASKED, REQUIRED]
 
 
-def formed(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = TIMING) -> ArbiterWorld:
+def form_cluster(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = TIMING) -> ArbiterWorld:
     world = ArbiterWorld(use, seed, timing, data=data)
     world.form()
     assert active(world) == ["a"]
@@ -39,12 +39,12 @@ def test_arbiter_table_covers_every_case() -> None:
 
 @pytest.mark.parametrize("use", USES)
 def test_connected_gateways_never_ask_the_arbiter(use: ArbiterUse) -> None:
-    world = formed(use)
+    world = form_cluster(use)
     world.reaches = {"a": False, "b": False}
     world.cut = frozenset({"sync", "backup"})
     world.run(5)
     world.cut = frozenset()
-    world._tell(world.machines["a"], events.FailoverRequested(events.HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(events.HandoverReason.REQUEST))
     world.run(20)
     assert active(world) == ["b"]
     assert world.questions == 0
@@ -54,7 +54,7 @@ def test_connected_gateways_never_ask_the_arbiter(use: ArbiterUse) -> None:
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.parametrize("seed", range(4))
 def test_active_gateway_stays_the_only_one_in_a_partition(use: ArbiterUse, carriers: bool, seed: int) -> None:
-    world = formed(use, seed)
+    world = form_cluster(use, seed)
     world.run(seed * 0.023)
     world.isolate(carriers)
     world.run(30)
@@ -70,7 +70,7 @@ def test_active_gateway_stays_the_only_one_in_a_partition(use: ArbiterUse, carri
 
 @pytest.mark.parametrize("use", USES)
 def test_dead_gateway_is_replaced(use: ArbiterUse) -> None:
-    world = formed(use)
+    world = form_cluster(use)
     world.power_off("a")
     world.run(8)
     assert active(world) == ["b"]
@@ -82,11 +82,11 @@ def test_dead_gateway_is_replaced(use: ArbiterUse) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 0.5, 1.0])
-def test_claim_on_an_older_grant_is_no_stall_with_slow_heartbeats(interval_s: float) -> None:
-    """The word counts for longer than its renewal is due: one that claims is not late for that."""
+def test_claim_with_an_older_grant_is_not_mistaken_for_a_stall(interval_s: float) -> None:
+    """A grant stays valid after its renewal is due, so claiming with it does not count as a stall."""
     timing = Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s))
     for seed in range(4):
-        world = formed(REQUIRED, seed, timing=timing)
+        world = form_cluster(REQUIRED, seed, timing=timing)
         world.run(seed * interval_s / 4)
         world.power_off("a")
         world.run(timing.give_up_s + 2)
@@ -96,7 +96,7 @@ def test_claim_on_an_older_grant_is_no_stall_with_slow_heartbeats(interval_s: fl
 
 
 def test_unreachable_optional_arbiter_only_delays_a_takeover() -> None:
-    world = formed(ASKED)
+    world = form_cluster(ASKED)
     world.reaches["b"] = False
     world.power_off("a")
     world.run(5)
@@ -105,7 +105,7 @@ def test_unreachable_optional_arbiter_only_delays_a_takeover() -> None:
 
 
 def test_nobody_takes_over_while_a_required_arbiter_is_unreachable() -> None:
-    world = formed(REQUIRED)
+    world = form_cluster(REQUIRED)
     world.reaches = {"a": False, "b": False}
     world.power_off("b")
     world.run(10)
@@ -118,7 +118,7 @@ def test_nobody_takes_over_while_a_required_arbiter_is_unreachable() -> None:
 
 def test_partition_without_the_arbiter_gives_two_actives_unless_it_is_required() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, [])):
-        world = formed(use)
+        world = form_cluster(use)
         world.reaches = {"a": False, "b": False}
         world.isolate()
         world.run(20)
@@ -131,7 +131,7 @@ def test_partition_without_the_arbiter_gives_two_actives_unless_it_is_required()
 @pytest.mark.parametrize("frozen", [False, True])
 def test_isolated_active_gateway_releases_before_the_peer_claims(frozen: bool) -> None:
     for seed in range(4):
-        world = formed(REQUIRED, seed)
+        world = form_cluster(REQUIRED, seed)
         world.run(seed * 0.11)
         world.reaches["a"] = False
         world.isolate()
@@ -147,7 +147,7 @@ def test_isolated_active_gateway_releases_before_the_peer_claims(frozen: bool) -
 
 def test_gateway_that_loses_the_arbiter_is_replaced_when_its_grant_expires() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, ["b"])):
-        world = formed(use)
+        world = form_cluster(use)
         world.isolate()
         world.run(20)
         world.reaches["a"] = False
@@ -162,7 +162,7 @@ def test_gateway_that_loses_the_arbiter_is_replaced_when_its_grant_expires() -> 
 
 @pytest.mark.parametrize("use", USES)
 def test_gateway_that_dies_in_a_partition_is_replaced_when_its_grant_expires(use: ArbiterUse) -> None:
-    world = formed(use)
+    world = form_cluster(use)
     world.isolate()
     world.run(10)
     world.power_off("a")
@@ -174,19 +174,19 @@ def test_gateway_that_dies_in_a_partition_is_replaced_when_its_grant_expires(use
 
 @pytest.mark.parametrize("use", USES)
 def test_lossy_network_causes_no_failover_and_leaves_no_grant(use: ArbiterUse) -> None:
-    world = formed(use)
+    world = form_cluster(use)
     world.loss = 0.3
     world.run(30)
     assert active(world) == ["a"]
     assert world.both == 0 == world.none_longest
     world.loss = 0.0
     world.run(1)
-    assert not world.owner  # a death now is not waited for
+    assert not world.owner  # a gateway that dies now leaves no grant to wait for
 
 
 def test_late_denial_makes_the_gateway_release_at_once() -> None:
-    world = formed(ASKED)
-    world.reaches["a"] = False  # its first question is lost
+    world = form_cluster(ASKED)
+    world.reaches["a"] = False  # the first request to the arbiter is lost
     world.isolate()
     world.run(0.4)
     assert active(world) == ["a", "b"]
@@ -199,11 +199,11 @@ def test_late_denial_makes_the_gateway_release_at_once() -> None:
 @pytest.mark.parametrize("deaf", ["a", "b"])
 @pytest.mark.parametrize("use", USES)
 def test_one_way_cut_leaves_one_active_gateway(use: ArbiterUse, deaf: str) -> None:
-    world = formed(use)
+    world = form_cluster(use)
     talker = "b" if deaf == "a" else "a"
     world.cut = frozenset(f"{path}:{talker}" for path in ALL_PATHS)
     if deaf == "b":
-        world.lan.between = lambda: False  # type: ignore[method-assign]
+        world.lan.connects_gateways = lambda: False  # type: ignore[method-assign]
         world.cut = frozenset({*world.cut, "service", "lan0 (Ethernet)"})
     world.run(15)
     assert active(world) == ["a"]
@@ -211,13 +211,13 @@ def test_one_way_cut_leaves_one_active_gateway(use: ArbiterUse, deaf: str) -> No
 
 
 def test_grant_is_released_when_the_peer_is_heard_again() -> None:
-    world = formed(ASKED)
+    world = form_cluster(ASKED)
     world.delay_s = 0.05
     world.isolate(carriers=False)
     world.reaches["a"] = False
     while ("b", ArbiterReply.GRANTED) not in world.asked:
         world.run(0.001)
-    world.heal()  # its answer is on the way
+    world.heal()  # the arbiter's reply is in transit
     world.reaches["a"] = True
     world.run(1)
     assert active(world) == ["a"]
@@ -229,10 +229,10 @@ def test_grant_is_released_when_the_peer_is_heard_again() -> None:
 
 
 def test_reply_to_an_earlier_request_is_ignored() -> None:
-    world = formed(ASKED)
+    world = form_cluster(ASKED)
     core = world.machines["b"].core
     assert core is not None
-    world._tell(world.machines["b"], events.ArbiterAnswered(0, ArbiterReply.GRANTED, world.now))
+    world._send_event(world.machines["b"], events.ArbiterAnswered(0, ArbiterReply.GRANTED, world.now))
     assert core.arbiter.verdict() is None
     assert core.role is Role.PASSIVE
 
@@ -251,12 +251,12 @@ def test_boot_in_a_partition_leaves_one_active_gateway() -> None:
 
 
 def test_restarted_agent_resumes_only_with_a_proof_if_the_arbiter_is_required() -> None:
-    world = formed(REQUIRED)
+    world = form_cluster(REQUIRED)
     world.kill("a")
     world.run(0.3)
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"]  # the other one echoes
+    assert active(world) == ["a"]  # the peer echoes our heartbeats
     world.reaches["a"] = False
     world.isolate()
     world.kill("a")
@@ -269,14 +269,14 @@ def test_restarted_agent_resumes_only_with_a_proof_if_the_arbiter_is_required() 
 
 @pytest.mark.parametrize("silent_s", [0.9, 1.3, 1.65])
 @pytest.mark.parametrize("data", [False, True])
-def test_unheard_restart_extends_no_lease_without_a_required_proof(silent_s: float, data: bool) -> None:
-    world = formed(REQUIRED, data=data)
+def test_unconfirmed_restart_extends_no_lease_if_the_arbiter_is_required(silent_s: float, data: bool) -> None:
+    world = form_cluster(REQUIRED, data=data)
     world.reaches["a"] = False
     world.isolate(carriers=False)
     machine = world.machines["a"]
     world.run(silent_s)
     until = machine.lease_until
-    world._tell(machine, events.RestartRequested(15.0))
+    world._send_event(machine, events.RestartRequested(15.0))
     world.run(0.4)
     assert machine.lease_until <= until, world.log
     assert not machine.handovers[-1].ok, world.log
@@ -286,10 +286,10 @@ def test_unheard_restart_extends_no_lease_without_a_required_proof(silent_s: flo
 
 
 def test_renewal_after_a_required_proof_expired_is_undone() -> None:
-    """Its agent stands still between the decision and the kernel, and again as soon as that turn is over."""
-    world = formed(REQUIRED)
+    """The agent stalls between deciding to renew and telling the kernel, and again after that turn."""
+    world = form_cluster(REQUIRED)
     machine = world.machines["a"]
-    leases = machine.leases
+    leases = machine.lease_address
     world.run(machine.leased_at + world.timing.renew_s + 0.05 - world.now)
     world.reaches["a"] = False
     world.isolate(carriers=False)
@@ -299,7 +299,7 @@ def test_renewal_after_a_required_proof_expired_is_undone() -> None:
         leases(address, lease_s)
         world.freeze("a")
 
-    machine.leases = late  # type: ignore[method-assign]
+    machine.lease_address = late  # type: ignore[method-assign]
     world.run(12)
     assert machine.frozen
     assert world.serving() == ["b"]
@@ -307,14 +307,14 @@ def test_renewal_after_a_required_proof_expired_is_undone() -> None:
 
 
 def test_commits_stay_synchronous_until_the_arbiter_grants() -> None:
-    world = formed(ASKED, data=True)
+    world = form_cluster(ASKED, data=True)
     database = world.machines["a"].database
     world.follow("a", True)
     world.run(0.2)
     assert database.synchronous
     world.reaches["a"] = False
     world.isolate(carriers=False)
-    world.run(0.8)  # without an arbiter they go on after 0.4 s
+    world.run(0.8)  # without an arbiter, commits continue after 0.4 s
     assert database.synchronous
     world.run(1)
     assert not database.synchronous
@@ -322,18 +322,18 @@ def test_commits_stay_synchronous_until_the_arbiter_grants() -> None:
 
 @pytest.mark.parametrize("seed", range(12))
 def test_required_arbiter_prevents_split_brain_under_random_faults(seed: int) -> None:
-    world = formed(REQUIRED, seed)
+    world = form_cluster(REQUIRED, seed)
     dice = random.Random(seed)
     for _ in range(25):
-        _fault(world, dice)
+        _inject_fault(world, dice)
         world.run(dice.choice([0.05, 0.3, 1.0, 4.0]))
     assert world.both <= 0.01, world.log[-20:]
-    _mend(world)
+    _repair_fault(world)
     world.run(40)
     assert len(active(world)) == 1
 
 
-def _fault(world: ArbiterWorld, dice: random.Random) -> None:
+def _inject_fault(world: ArbiterWorld, dice: random.Random) -> None:
     name = dice.choice("ab")
     machine = world.machines[name]
     match dice.randrange(9):
@@ -355,7 +355,7 @@ def _fault(world: ArbiterWorld, dice: random.Random) -> None:
             world.power_off(name) if machine.powered else world.power_on(name)
 
 
-def _mend(world: ArbiterWorld) -> None:
+def _repair_fault(world: ArbiterWorld) -> None:
     world.heal()
     world.reaches = {"a": True, "b": True}
     for name, machine in world.machines.items():
@@ -366,8 +366,8 @@ def _mend(world: ArbiterWorld) -> None:
             world.start(name, machine_boot=False)
 
 
-class Inert:
-    """What stands in for the arbiter's part of a core that has none."""
+class NullArbiter:
+    """A replacement for the core's arbiter logic that does nothing."""
 
     use = ArbiterUse.NONE
     word = None
@@ -404,20 +404,20 @@ def test_arbiter_code_has_no_effect_without_an_arbiter(seed: int, monkeypatch: p
         lines: list[str] = []
 
         class Traced(ArbiterWorld):
-            def performed(self, machine: Any, effects: list[events.Effect]) -> None:
+            def record_effects(self, machine: Any, effects: list[events.Effect]) -> None:
                 lines.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
-                super().performed(machine, effects)
+                super().record_effects(machine, effects)
 
         world = Traced(ArbiterUse.NONE, seed)
         dice = random.Random(seed)
         world.form()
         for _ in range(20):
-            _fault(world, dice)
+            _inject_fault(world, dice)
             world.run(dice.choice([0.05, 0.3, 2.0]))
         return lines
 
     with_code = trace()
-    monkeypatch.setattr("flask_hsmx_cluster.core.decision.core.Arbiter", Inert)
+    monkeypatch.setattr("flask_hsmx_cluster.core.decision.core.Arbiter", NullArbiter)
     assert with_code == trace()
     assert any("Claim(" in line for line in with_code)
 

@@ -1,4 +1,4 @@
-"""How often a gateway asks: ARP inspection disables a port at 15 packets a second (``announcements``)."""
+"""Probe rates: ARP inspection disables a port at 15 packets a second (hard case ``announcements``)."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from .world import World, active
 
 
 def max_per_second(times: list[float]) -> int:
-    """Return how many of these moments, in order, lie in one second at most."""
+    """Return the largest number of these sorted times that lie within one second."""
     return max((sum(start <= at < start + 1.0 for at in times) for start in times), default=0)
 
 
 @pytest.mark.parametrize("probes", [2, 5, 10])
 def test_waiting_gateway_probes_below_the_arp_rate_limit(probes: int) -> None:
-    """ARP inspection disables a switch port at 15 packets a second; each question is two with two addresses."""
+    """ARP inspection disables a switch port at 15 packets a second. Two addresses need two per probe."""
     world = World(seed=2, timing=Timing(round_probes=probes))
     world.form()
     machine = world.machines["b"]
@@ -26,14 +26,14 @@ def test_waiting_gateway_probes_below_the_arp_rate_limit(probes: int) -> None:
     world.power_off("a")
     hear_clone(world, "b", 1)
     machine.asked.clear()
-    hear_clone(world, "b", 20)  # else it would not wait for longer than three leases
+    hear_clone(world, "b", 20)  # otherwise the gateway would stop waiting after three leases
     assert machine.core.phase is Phase.WAITING, world.log
     assert 60 <= len(machine.asked) <= 105
     assert max_per_second(machine.asked) <= max(5, probes)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_hold_probes_rarely_except_around_the_lease_end(seed: int) -> None:
+def test_waiting_gateway_probes_rarely_except_around_the_lease_end(seed: int) -> None:
     world = World(seed, timing=Timing(lease_s=5))
     world.form()
     world.run(0.023 * seed)

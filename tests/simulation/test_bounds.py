@@ -11,8 +11,8 @@ from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
 
 from .arbiter import ArbiterWorld
-from .test_hard_cases_more import deafen
-from .test_restart_and_preference import Restarting
+from .test_hard_cases_more import drop_inbound_lan_frames
+from .test_restart_and_preference import RestartableWorld
 from .world import ALL_PATHS, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 
@@ -28,7 +28,7 @@ def cut_power(world: World) -> None:
     world.power_off("a", switched=True)
 
 
-def blink(world: World) -> None:
+def reboot_quickly(world: World) -> None:
     cut_power(world)
     world.run(world.dice.random() * (world.timing.suspect_s + 0.05))
     world.power_on("a")
@@ -43,7 +43,10 @@ def cut_power_after_a_stall(world: World) -> None:
 
 
 def cut_power_and_carrier(world: World) -> None:
-    """The last messages have arrived by then: one that comes later makes it a power-off through a switch."""
+    """Cut the power, and drop the carriers after the last messages have arrived.
+
+    A message after the carrier loss would make it look like a power loss behind a switch.
+    """
     world.cut = ALL_PATHS
     world.run(0.006)
     world.power_off("a")
@@ -54,7 +57,7 @@ def pause(world: World) -> None:
 
 
 def thaw_too_late(world: World) -> None:
-    """Let the agent go on just when its lease has lapsed, and the other one asks already."""
+    """Resume the frozen agent just when its lease has expired and the peer is already probing."""
     core = world.machines["a"].core
     assert core is not None
     assert core.renewed_at is not None
@@ -63,13 +66,13 @@ def thaw_too_late(world: World) -> None:
     world.thaw("a")
 
 
-def ask(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+def request_failover(world: World) -> None:
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
 
 
 def kill_the_database(world: World) -> None:
     world.machines["a"].database.broken = True
-    world._tell(world.machines["a"], events.HealthReport(Cause(CauseKind.DATABASE), True))
+    world._send_event(world.machines["a"], events.HealthReport(Cause(CauseKind.DATABASE), True))
 
 
 def cut_cables(world: World) -> None:
@@ -98,28 +101,28 @@ def silence_and_heal(world: World) -> None:
     world.cut = set()
 
 
-def end_a_wait(world: World) -> None:
-    """An operator ends the hold of the passive gateway, and the other one is alive."""
+def force_takeover(world: World) -> None:
+    """Force a takeover on the waiting passive gateway while its peer is alive."""
     world.cut = ALL_PATHS
     world.run(2 * world.timing.suspect_s)
-    world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
+    world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     assert active(world) == ["a", "b"]
 
 
-def end_a_wait_and_heal(world: World) -> None:
-    end_a_wait(world)
+def force_takeover_and_heal(world: World) -> None:
+    force_takeover(world)
     world.run(world.timing.interval_s)
     assert active(world) == ["a", "b"]
     world.reset_measurements()
     world.cut = set()
 
 
-def restart(world: Restarting) -> None:
+def restart(world: RestartableWorld) -> None:
     world.restart("a", takes_s=world.dice.random() * 4)
 
 
-def give_back(world: Restarting) -> None:
-    """The passive gateway is the preferred one from now on, and has been well for long enough soon."""
+def trigger_failback(world: RestartableWorld) -> None:
+    """Make the passive gateway the preferred one, so that a failback follows soon."""
     world.preferred = "b"
     for name in "ab":
         world.replan(name)
@@ -131,11 +134,11 @@ def kill_passive(world: World) -> None:
     world.kill("b")
 
 
-#: each fault, how it is made, and how many leases later it is over
-FAULTS: list[tuple[Fault, Callable[[Restarting], None], float]] = [
+#: each fault, the function that injects it, and its duration in leases
+FAULTS: list[tuple[Fault, Callable[[RestartableWorld], None], float]] = [
     (Fault.POWER_OFF, cut_power, 1.5),
     (Fault.POWER_OFF_DIRECT, cut_power_and_carrier, 1.0),
-    (Fault.POWER_BLINK, blink, 2.0),
+    (Fault.POWER_BLINK, reboot_quickly, 2.0),
     (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall, 2.0),
     (Fault.AGENT_DEAD, lambda world: world.kill("a"), 2.0),
     (Fault.AGENT_DEAD, lambda world: world.freeze("a"), 2.0),
@@ -143,10 +146,10 @@ FAULTS: list[tuple[Fault, Callable[[Restarting], None], float]] = [
     (Fault.PAUSE, pause, 1.0),
     (Fault.LAN_CABLE, lambda world: world.set_carrier("a", "lan0", False), 1.0),
     (Fault.DEAD_LAN, lambda world: world.lan_up.update(a=False), 4.0),
-    (Fault.DEAF_LAN, deafen, 7.5),
-    (Fault.REQUEST, ask, 1.0),
+    (Fault.DEAF_LAN, drop_inbound_lan_frames, 7.5),
+    (Fault.REQUEST, request_failover, 1.0),
     (Fault.RESTART, restart, 1.0),
-    (Fault.RETURN, give_back, 2.0),
+    (Fault.RETURN, trigger_failback, 2.0),
     (Fault.DATABASE, kill_the_database, 11.0),
     (Fault.CABLES, cut_cables, 4.0),
     (Fault.CABLES, cut_one_direction, 4.0),
@@ -154,7 +157,7 @@ FAULTS: list[tuple[Fault, Callable[[Restarting], None], float]] = [
     (Fault.PASSIVE, lambda world: world.power_off("b"), 2.0),
     (Fault.HEALED, isolate_and_heal, 1.0),
     (Fault.HEALED, silence_and_heal, 1.0),
-    (Fault.HEALED, end_a_wait_and_heal, 1.0),
+    (Fault.HEALED, force_takeover_and_heal, 1.0),
 ]
 NAMES = [f"{fault.value}-{getattr(make, '__name__', '').strip('<>')}" for fault, make, _ in FAULTS]
 MOVED = {
@@ -167,9 +170,9 @@ MOVED = {
 }
 
 
-def a_pair(heartbeats: str, seed: int, data: bool) -> Restarting:
+def create_settled_pair(heartbeats: str, seed: int, data: bool) -> RestartableWorld:
     """Return a settled pair some time after it was formed."""
-    world = Restarting(seed, TIMINGS[heartbeats], data=data, services=data)
+    world = RestartableWorld(seed, TIMINGS[heartbeats], data=data, services=data)
     world.form()
     assert active(world) == ["a"]
     world.run(world.dice.random() * 2 * world.timing.interval_s)
@@ -180,12 +183,12 @@ def a_pair(heartbeats: str, seed: int, data: bool) -> Restarting:
 @pytest.mark.parametrize("heartbeats, data", [("100ms", True), ("250ms", False), ("1s", False)])
 @pytest.mark.parametrize("fault, make, leases", FAULTS, ids=NAMES)
 def test_outage_stays_within_its_bound(
-    fault: Fault, make: Callable[[Restarting], None], leases: float, heartbeats: str, data: bool
+    fault: Fault, make: Callable[[RestartableWorld], None], leases: float, heartbeats: str, data: bool
 ) -> None:
     site = Site(TIMINGS[heartbeats], data=data, services=data)
     documented = bound(fault, site)
     for seed in SEEDS:
-        world = a_pair(heartbeats, seed, data)
+        world = create_settled_pair(heartbeats, seed, data)
         make(world)
         world.run(leases * world.timing.lease_s)
         assert world.none_longest <= documented.none_s + 0.001, (documented, world.log[-6:])
@@ -194,7 +197,7 @@ def test_outage_stays_within_its_bound(
         assert len(world.holders()) == 1 if expected is None else world.holders() == [expected], world.log[-6:]
 
 
-def silence(world: World) -> None:
+def drop_heartbeats(world: World) -> None:
     world.cut = ALL_PATHS
 
 
@@ -206,14 +209,14 @@ def isolate(world: World) -> None:
 ASKS = (
     (Fault.POWER_OFF, cut_power),
     (Fault.POWER_OFF_DIRECT, cut_power_and_carrier),
-    (Fault.POWER_BLINK, blink),
+    (Fault.POWER_BLINK, reboot_quickly),
     (Fault.POWER_OFF_AFTER_STALL, cut_power_after_a_stall),
     (Fault.AGENT_DEAD, lambda world: world.kill("a")),
     (Fault.AGENT_THAWED, thaw_too_late),
     (Fault.PAUSE, pause),
-    (Fault.SILENCED, silence),
+    (Fault.SILENCED, drop_heartbeats),
     (Fault.ISOLATION, isolate),
-    (Fault.TAKE_OVER, end_a_wait),
+    (Fault.TAKE_OVER, force_takeover),
 )
 
 
@@ -247,7 +250,7 @@ def test_gateway_that_boots_alone_serves_within_its_bound(heartbeats: str) -> No
 
 
 @pytest.mark.parametrize("heartbeats", TIMINGS)
-def test_two_that_boot_together_serve_within_their_bound(heartbeats: str) -> None:
+def test_simultaneous_boot_serves_within_its_time_bound(heartbeats: str) -> None:
     for seed in SEEDS:
         world = World(seed, TIMINGS[heartbeats])
         world.start("a")

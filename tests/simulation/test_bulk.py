@@ -10,7 +10,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
-from .test_data import follow
+from .test_data import run_with_follower
 from .world import World
 
 
@@ -28,7 +28,7 @@ def test_only_a_planned_handover_waits_for_the_bulk_tables(
 ) -> None:
     world = World(seed=3, data=True)
     world.form()
-    follow(world, 1)
+    run_with_follower(world, 1)
     database = world.machines["a"].database
     post = database.post
     sent: dict[str, dict[str, Any]] = {}
@@ -38,6 +38,6 @@ def test_only_a_planned_handover_waits_for_the_bulk_tables(
         return post(request)
 
     monkeypatch.setattr(database, "post", record)
-    world._tell(world.machines["a"], events.FailoverRequested(motive, forced=forced))
+    world._send_event(world.machines["a"], events.FailoverRequested(motive, forced=forced))
     world.run(0.2)
     assert ("bulk" in sent["yield"]) == waits

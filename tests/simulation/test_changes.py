@@ -1,4 +1,4 @@
-"""What changes under a running core: settings, the other gateway, a kernel that refuses, a restart."""
+"""Changes under a running core: settings, the peer, a kernel that rejects addresses, a restart."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from .machine import Machine
 from .world import ALL_PATHS, World, active
 
 
-def core_of(world: World, name: str) -> Core:
+def get_core(world: World, name: str) -> Core:
     core = world.machines[name].core
     assert core is not None
     return core
@@ -31,19 +31,19 @@ def core_of(world: World, name: str) -> Core:
 
 @pytest.mark.parametrize("after_s", [0.0, 2.3])
 def test_shortened_lease_is_renewed_in_time(after_s: float) -> None:
-    """The next renewal of a lease of 10 s may be 2.5 s away; one of 2 s must not wait for it, nor end at once."""
+    """A 10 s lease is renewed every 2.5 s. After a change to 2 s, the next renewal must come sooner."""
     world = World(1, Timing(lease_s=10.0))
     world.form()
-    before = core_of(world, "a").renewed_at
-    while core_of(world, "a").renewed_at == before:
+    before = get_core(world, "a").renewed_at
+    while get_core(world, "a").renewed_at == before:
         world.run(0.01)
     world.run(after_s)
     world.reset_measurements()
     world.timing = Timing(lease_s=2.0)
     for name, machine in world.machines.items():
-        core_of(world, name).replan(world.plan(name), world.now)
+        get_core(world, name).replan(world.plan(name), world.now)
         if name == "a":
-            world._do(machine, [events.Renew()])
+            world._perform_effects(machine, [events.Renew()])
     world.run(5)
     assert active(world) == ["a"], world.log[-5:]
     assert len(world.terms) == 1, world.log[-5:]
@@ -51,10 +51,10 @@ def test_shortened_lease_is_renewed_in_time(after_s: float) -> None:
 
 
 def test_short_lease_counts_as_expired_although_the_setting_is_longer() -> None:
-    """The agent stood still while the settings came into force: the kernel has dropped the address."""
+    """The agent was stalled during the settings change, so the kernel has dropped the address."""
     world = World(1)
     world.form()
-    core = core_of(world, "a")
+    core = get_core(world, "a")
     assert core.renewed_at is not None
     world.timing = Timing(lease_s=10.0)
     core.replan(world.plan("a"), core.renewed_at + 2.5)
@@ -65,7 +65,7 @@ def test_short_lease_counts_as_expired_although_the_setting_is_longer() -> None:
 
 @pytest.mark.parametrize("author", ["a", "b"])
 def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, author: str) -> None:
-    """The passive asks for an address that nobody has yet, or has any more, for as long as it takes."""
+    """Until both gateways have the change, the passive one probes an address that nobody holds."""
     world.change(author, 1, "10.0.0.111")
     world.run(15)
     assert active(world) == ["a"], world.log[-5:]
@@ -81,7 +81,7 @@ def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, autho
 
 
 def test_short_silence_causes_no_takeover_while_addresses_differ(world: World) -> None:
-    """A is starved for a moment; its kernel answers, but not for the address that B asks for."""
+    """A's agent stalls briefly. Its kernel answers, but not for the address that B probes."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
     world.cut = ALL_PATHS
@@ -110,7 +110,7 @@ def test_unanswered_probes_are_discarded_when_addresses_change(world: World, lat
 
 
 def test_change_of_peer_clears_its_state(world: World) -> None:
-    core = core_of(world, "a")
+    core = get_core(world, "a")
     plan = core.plan
     former = core.peer
     world.power_off("b")
@@ -132,10 +132,10 @@ def test_change_of_peer_clears_its_state(world: World) -> None:
 
 
 def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
-    core = core_of(world, "a")
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    core = get_core(world, "a")
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
-    former = core_of(world, "b").term.counter
+    former = get_core(world, "b").term.counter
     assert active(world) == ["b"]
     world.power_off("b")
     core.replan(replace(core.plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
@@ -145,11 +145,11 @@ def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
 
 
 def test_port_fault_does_not_pass_to_the_port_that_replaces_it(world: World) -> None:
-    core = core_of(world, "b")
+    core = get_core(world, "b")
     plan = core.plan
     core.replan(replace(plan, ports=("lan0", "wan0"), addresses=("10.0.0.100", "192.0.2.1")), world.now)
-    world._tell(world.machines["b"], events.Carrier("lan0", False))
-    world._tell(world.machines["b"], events.Carrier("wan0", True))
+    world._send_event(world.machines["b"], events.Carrier("lan0", False))
+    world._send_event(world.machines["b"], events.Carrier("wan0", True))
     assert Cause(CauseKind.NO_CARRIER, 0) in core.health.causes
     core.replan(replace(plan, ports=("wan0",), paths=(Path("sync", "sync", "sync0", True),)), world.now)
     assert not core.health.causes, "wan0 has its carrier"
@@ -157,15 +157,15 @@ def test_port_fault_does_not_pass_to_the_port_that_replaces_it(world: World) -> 
 
 @pytest.mark.parametrize("seed", range(12))
 def test_peer_takes_over_if_the_kernel_rejects_the_address(seed: int) -> None:
-    """Handed the role it cannot take it up, and by the tie-break's table it would be first for ever."""
+    """The gateway that cannot add the address must not win every tie-break."""
     world = World(seed)
     world.form()
     for _ in range(2):
-        world._tell(world.machines[active(world)[0]], events.FailoverRequested(HandoverReason.REQUEST))
+        world._send_event(world.machines[active(world)[0]], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(1.5)
     assert active(world) == ["a"]
     world.machines["b"].refuses = True
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.reset_measurements()
     world.run(5)
     assert active(world) == ["a"], world.log[-10:]
@@ -173,7 +173,7 @@ def test_peer_takes_over_if_the_kernel_rejects_the_address(seed: int) -> None:
     assert world.none_longest < 0.6, "told that it cannot, the other one waits no longer"
     assert world.both == 0, "told that it cannot, the other one waits no longer"
     world.run(5)
-    assert not core_of(world, "b").health.causes, "it may try again"
+    assert not get_core(world, "b").health.causes, "it may try again"
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
@@ -181,7 +181,7 @@ def test_gateway_steps_down_before_an_unrenewable_lease_expires(interval_s: floa
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     world.reset_measurements()
-    for name, other in ("ab", "ba", "ab"):  # moves while damping is on cost nothing either
+    for name, other in ("ab", "ba", "ab"):  # failovers during the damping period cause no outage either
         world.machines[name].refuses = True
         world.run(5)
         assert active(world) == [other], world.log[-5:]
@@ -222,9 +222,9 @@ def test_role_returns_to_the_gateway_whose_kernel_accepts_all_addresses(world: W
 
 def test_single_transient_rejection_causes_no_failover(world: World) -> None:
     for _ in range(5):
-        renewed_at = core_of(world, "a").renewed_at
+        renewed_at = get_core(world, "a").renewed_at
         world.machines["a"].refuses_one = True
-        while core_of(world, "a").renewed_at == renewed_at:
+        while get_core(world, "a").renewed_at == renewed_at:
             world.run(0.01)
         world.machines["a"].refuses_one = False
         world.run(2)
@@ -236,7 +236,7 @@ def test_single_transient_rejection_causes_no_failover(world: World) -> None:
 def test_gateway_in_maintenance_claims_if_the_peers_kernel_rejects(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
-    core_of(world, "b").maintenance = True
+    get_core(world, "b").maintenance = True
     world.run(3 * interval_s)
     world.machines["a"].refuses = True
     world.reset_measurements()
@@ -261,7 +261,7 @@ def test_claim_is_retried_soon_after_both_kernels_rejected_it(interval_s: float)
 
 @pytest.mark.parametrize("seed", range(10))
 def test_recovered_kernel_causes_only_one_failover(seed: int) -> None:
-    """Healthy again from then on: the role must not go back to the gateway whose agent is ending."""
+    """After the kernel recovers, the role must not return to the gateway whose agent is stopping."""
     world = World(seed, Timing(interval_s=1.0))
     world.form()
     world.machines["a"].refuses = True
@@ -283,12 +283,12 @@ def test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term(world: Wo
     world.cut = {"sync", "backup"}
     world.isolated = True
     world.run(3)
-    core_of(world, "b").served_since = world.now + 60
+    get_core(world, "b").served_since = world.now + 60
     world.cut = set()
     world.isolated = False
     world.run(1)
     assert active(world) == ["a"]
-    assert core_of(world, "b").term > core_of(world, "a").term
+    assert get_core(world, "b").term > get_core(world, "a").term
     world.reset_measurements()
     world.kill("a")
     world.run(1)
@@ -300,8 +300,8 @@ def test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term(world: Wo
 
 
 def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer(world: World) -> None:
-    beat = core_of(world, "a").beat(MessageType.BEAT)
-    plan = core_of(world, "b").plan
+    beat = get_core(world, "a").beat(MessageType.BEAT)
+    plan = get_core(world, "b").plan
     core = Core(plan, Start(1.0, adopt=replace(beat.term, node=plan.node), adopt_until=102.0), 100.0)
     assert events.Release() in core.handle(events.Heard("sync", beat), 100.001)
     for ms in range(2, 100):
@@ -313,7 +313,7 @@ def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer
 def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: float, then_active: str) -> None:
     world.freeze("b")
     world.run(0.3)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(silent_s)
     world.thaw("b")
     world.run(2)
@@ -325,47 +325,47 @@ def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: flo
 @pytest.mark.parametrize("how", ["late", "both_active"])
 def test_interrupted_handover_is_reported(world: World, how: str) -> None:
     machine = world.machines["a"]
-    core = core_of(world, "a")
+    core = get_core(world, "a")
     world.cut = ALL_PATHS
-    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
     assert core.active.handover is not None
     if how == "late":
-        world._do(machine, core.recover_from_stall(1.5, world.now + 0.001))
+        world._perform_effects(machine, core.recover_from_stall(1.5, world.now + 0.001))
     else:
-        beat = replace(core_of(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
+        beat = replace(get_core(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
         core.served_since = world.now + 60
-        world._tell(machine, events.Heard("sync", beat))
+        world._send_event(machine, events.Heard("sync", beat))
     assert core.active.handover is None
     assert machine.handovers
     assert not machine.handovers[-1].ok
 
 
 def test_the_role_is_granted_only_after_the_addresses_are_released(world: World) -> None:
-    """A machine that stands still between the two would hold what the other one has claimed by then."""
+    """Otherwise a stall between grant and release would leave the address on both gateways."""
     done: list[str] = []
 
-    def look(sender: Machine, effect: events.Effect) -> None:
+    def poll(sender: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Release):
             done.append(f"{sender.name} releases")
         elif isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             done.append(f"{sender.name} grants")
 
-    world.observers.append(look)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world.observers.append(poll)
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
     assert active(world) == ["b"], done
     assert done[:2] == ["a releases", "a grants"], done
 
 
 def test_withdrawn_grant_is_not_used_after_a_stall(world: World) -> None:
-    """B says that it is ready and stands still; A, hearing nothing, takes the role back; then B reads its mail."""
+    """B accepts the offer and stalls. A hears nothing and takes the role back. Then B reads the old grant."""
 
     def freeze(sender: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             world.freeze("b")
 
     world.observers.append(freeze)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.05)
     world.observers.clear()
     assert world.machines["b"].frozen
@@ -383,7 +383,7 @@ def test_withdrawn_grant_is_not_used_after_a_stall(world: World) -> None:
 def test_repeatedly_failing_health_failover_is_logged_once_a_minute(world: World) -> None:
     """B does not hear A: each offer is lost, and the next one follows at once."""
     world.cut = {f"{path}:a" for path in ALL_PATHS}
-    world._tell(world.machines["a"], events.HealthReport(Cause(CauseKind.DISK), True))
+    world._send_event(world.machines["a"], events.HealthReport(Cause(CauseKind.DISK), True))
     world.run(3.5)
     machine = world.machines["a"]
     assert len(machine.handovers) > 3, "it is tried again"
@@ -391,8 +391,8 @@ def test_repeatedly_failing_health_failover_is_logged_once_a_minute(world: World
 
 
 def test_terms_increase_across_both_gateways(world: World) -> None:
-    """One that is back before it was missed says nothing of its former term; the other one's comes after it."""
-    for _ in range(3):  # its agent reserves new terms each time
+    """A quickly rebooted gateway reports no term, but the peer's next term must still be higher."""
+    for _ in range(3):  # the agent reserves new terms at each start
         world.kill("a")
         world.run(0.3)
         world.start("a", machine_boot=False)

@@ -1,4 +1,4 @@
-"""A machine with the identity of a gateway: who claims nothing, and who goes on (``clones``)."""
+"""A clone with a gateway's identity blocks claims, but not the active gateway (hard case ``clones``)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from .world import World, active
 
 
 def hear_clone(world: World, name: str, seconds: float) -> None:
-    """Let time pass while a clone of a gateway proves itself to it, five times a second."""
+    """Run the world while a gateway receives proof of its clone five times a second."""
     for _ in range(round(seconds / 0.2)):
-        world._tell(world.machines[name], events.CloneHeard("lan0 (Ethernet)"))
+        world._send_event(world.machines[name], events.CloneHeard("lan0 (Ethernet)"))
         world.run(0.2)
 
 
@@ -33,7 +33,7 @@ def test_clone_first_heard_during_a_probe_round_blocks_the_claim(world: World) -
     assert not world.holders(), world.log
 
 
-def test_clone_blocks_the_claim_after_a_hold(world: World) -> None:
+def test_clone_blocks_the_claim_after_waiting_for_the_peers_lease(world: World) -> None:
     world.kill("a")
     hear_clone(world, "b", 8)
     assert not world.holders(), "the kernel of a has dropped the address, and nobody may take it"
@@ -51,7 +51,7 @@ def test_clone_blocks_the_claim_after_the_startup_delay() -> None:
 
 
 def test_cloned_gateway_loses_the_tie_break() -> None:
-    """Of two passives that hear each other the one without a clone goes first, whoever it is."""
+    """Of two passive gateways, the one without a clone claims first, whatever its node id."""
     for name in "ab":
         world = World(seed=4)
         world.start("a")
@@ -69,7 +69,7 @@ def test_active_gateway_stays_active_despite_a_clone(world: World) -> None:
 
 def test_the_role_is_not_handed_to_a_gateway_that_has_a_clone(world: World) -> None:
     hear_clone(world, "b", 0.4)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"], world.log
     assert not world.machines["a"].handovers[-1].ok, world.log

@@ -1,4 +1,4 @@
-"""The order of data and addresses: writable before they come, read-only before they go, confirmed by both or said."""
+"""The order of database and address changes, and the choice of the commit mode."""
 
 from __future__ import annotations
 
@@ -16,33 +16,33 @@ from .world import ALL_PATHS, World, active
 def world() -> World:
     world = World(seed=3, data=True)
     world.form()
-    follow(world, 1)
+    run_with_follower(world, 1)
     world.reset_measurements()
     for machine in world.machines.values():
         machine.notes.clear()
     return world
 
 
-def follow(world: World, seconds: float, follows: bool = True) -> None:
-    """Let time pass while the active gateway looks at its follower four times a second."""
+def run_with_follower(world: World, seconds: float, follows: bool = True) -> None:
+    """Run the world while the active gateway polls its follower four times a second."""
     for _ in range(round(seconds * 4)):
         for name in active(world):
             world.follow(name, follows and world.other(name).core is not None)
         world.run(0.25)
 
 
-def kinds(world: World, name: str) -> list[str]:
+def list_event_kinds(world: World, name: str) -> list[str]:
     return [note.kind for note in world.machines[name].notes]
 
 
-def writable(world: World) -> list[str]:
+def list_writable_gateways(world: World) -> list[str]:
     return [name for name, machine in world.machines.items() if machine.database.term is not None]
 
 
 def test_commits_wait_for_the_other_gateway_while_it_follows(world: World) -> None:
     assert world.machines["a"].database.synchronous
     assert not world.machines["b"].database.synchronous
-    assert writable(world) == ["a"]
+    assert list_writable_gateways(world) == ["a"]
 
 
 def test_database_is_writable_before_the_address_is_claimed(world: World) -> None:
@@ -53,69 +53,69 @@ def test_database_is_writable_before_the_address_is_claimed(world: World) -> Non
     assert world.machines["b"].database.log[-1] == "PromoteData"
     world.run(0.05)
     assert world.holders() == ["b"]
-    assert writable(world)[-1] == "b"
+    assert list_writable_gateways(world)[-1] == "b"
     assert world.none_longest < 0.1
 
 
 @pytest.mark.parametrize("how", ["silent", "broken"])
 def test_unresponsive_database_delays_the_address_by_its_timeout_at_most(world: World, how: str) -> None:
-    """A database that does not answer keeps the address away for 0.1 s, one that refuses not at all."""
+    """A silent database delays the address by 0.1 s. A database that refuses causes no delay."""
     setattr(world.machines["b"].database, how, True)
     world.power_off("a")
     world.run(0.3)
     assert world.holders() == ["b"], world.log
     assert world.none_longest < (0.19 if how == "silent" else 0.1)
-    assert ("data_late" if how == "silent" else "data_not_writable") in kinds(world, "b")
+    assert ("data_late" if how == "silent" else "data_not_writable") in list_event_kinds(world, "b")
 
 
-def test_a_hand_over_refuses_writes_first(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+def test_handover_stops_writes_first(world: World) -> None:
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.2)
     assert active(world) == ["b"]
     assert world.holders() == ["b"]
-    assert writable(world) == ["b"]
+    assert list_writable_gateways(world) == ["b"]
     assert world.machines["a"].database.log[-2:] == ["YieldData", "DemoteData"]
     assert world.both == 0
     assert world.none_longest < 0.05
 
 
 def test_write_lease_is_not_renewed_during_a_handover(world: World) -> None:
-    """The addresses are renewed while the last writes are being confirmed; no further one may be accepted then."""
+    """The addresses are renewed while the last writes are confirmed, but new writes must be refused."""
     world.machines["a"].database.delay_s = 0.19
-    for part in range(10):  # of the time between two renewals
+    for part in range(10):  # a fraction of the renewal interval
         world.run(0.05 * part)
-        world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+        world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(0.15)
-        assert writable(world) == []
+        assert list_writable_gateways(world) == []
         assert world.holders() == ["a"]
         world.run(0.2)
-        assert writable(world) == ["b"]
-        follow(world, 1.2)
-        world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
+        assert list_writable_gateways(world) == ["b"]
+        run_with_follower(world, 1.2)
+        world._send_event(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(1.2)
 
 
 def test_unconfirmed_write_aborts_a_manual_handover(world: World) -> None:
     world.machines["a"].database.confirms = False
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["a"], "the data is its own again"
-    assert writable(world) == ["a"], "the data is its own again"
+    assert list_writable_gateways(world) == ["a"], "the data is its own again"
     assert not world.machines["a"].handovers[-1].ok
     assert world.none_longest == 0
 
 
-def test_a_forced_hand_over_happens_without_the_last_writes(world: World) -> None:
+def test_forced_handover_proceeds_without_the_last_writes(world: World) -> None:
     world.machines["a"].database.confirms = False
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST, forced=True))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST, forced=True))
     world.run(0.5)
     assert active(world) == ["b"]
-    assert writable(world) == ["b"]
+    assert list_writable_gateways(world) == ["b"]
 
 
 def test_stopping_gateway_hands_over_despite_database_errors(world: World) -> None:
     world.machines["a"].database.silent = True
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.STOP))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.STOP))
     world.run(0.5)
     assert active(world) == ["b"], world.log
     assert world.both == 0, world.log
@@ -125,21 +125,21 @@ def test_writes_do_not_wait_for_a_dead_gateway(world: World) -> None:
     world.power_off("b")
     world.run(0.5)
     assert not world.machines["a"].database.synchronous
-    assert "degraded" in kinds(world, "a")
+    assert "degraded" in list_event_kinds(world, "a")
     assert active(world) == ["a"]
     world.power_on("b")
     world.run(5)
     assert not world.machines["a"].database.synchronous, "not before its database follows"
-    follow(world, 1)
+    run_with_follower(world, 1)
     assert world.machines["a"].database.synchronous
-    assert "synchronous" in kinds(world, "a")
+    assert "synchronous" in list_event_kinds(world, "a")
 
 
 def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) -> None:
-    follow(world, 1, follows=False)
+    run_with_follower(world, 1, follows=False)
     assert not world.machines["a"].database.synchronous
-    assert kinds(world, "a").count("degraded") == 1
-    follow(world, 1)
+    assert list_event_kinds(world, "a").count("degraded") == 1
+    run_with_follower(world, 1)
     assert world.machines["a"].database.synchronous
 
 
@@ -149,22 +149,22 @@ def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) 
     assert active_gateway.core is not None
     assert passive_gateway.core is not None
     active_gateway.database.ignores_mode = True
-    active_gateway.database.tells({"event": "commit", "waited": False})
-    follow(world, 2)
+    active_gateway.database.send_to_agent({"event": "commit", "waited": False})
+    run_with_follower(world, 2)
     assert not active_gateway.core.data.synchronous
     assert passive_gateway.core.behind
-    assert kinds(world, "a") == ["degraded"]
+    assert list_event_kinds(world, "a") == ["degraded"]
     active_gateway.database.ignores_mode = False
-    follow(world, 1)
-    assert kinds(world, "a") == ["degraded", "synchronous"]
+    run_with_follower(world, 1)
+    assert list_event_kinds(world, "a") == ["degraded", "synchronous"]
     assert not passive_gateway.core.behind
 
 
 def test_unverified_synchronous_mode_is_switched_off_too(world: World) -> None:
     database = world.machines["a"].database
     database.ignores_mode = True
-    database.tells({"event": "commit", "waited": False})
-    follow(world, 1)
+    database.send_to_agent({"event": "commit", "waited": False})
+    run_with_follower(world, 1)
     assert database.synchronous
     world.power_off("b")
     world.run(0.5)
@@ -172,45 +172,45 @@ def test_unverified_synchronous_mode_is_switched_off_too(world: World) -> None:
 
 
 def test_refused_switch_to_asynchronous_commits_is_retried(world: World) -> None:
-    world.machines["a"].database.broken = True  # a full disk takes no setting
+    world.machines["a"].database.broken = True  # a full disk makes the change of the commit mode fail
     world.power_off("b")
-    follow(world, 2)
+    run_with_follower(world, 2)
     assert world.machines["a"].database.synchronous
     world.machines["a"].database.broken = False
-    follow(world, 0.5)
+    run_with_follower(world, 0.5)
     assert not world.machines["a"].database.synchronous
-    assert kinds(world, "a").count("degraded") == 1
+    assert list_event_kinds(world, "a").count("degraded") == 1
 
 
 def test_commit_mode_request_lost_with_the_worker_is_repeated(world: World) -> None:
-    """It was taken for fulfilled: if the other gateway was dead, commits waited for ever."""
+    """If the lost request counted as done, commits would wait forever for a dead peer."""
     world.machines["a"].database.deaf = True
     world.power_off("b")
-    follow(world, 1)
+    run_with_follower(world, 1)
     assert world.machines["a"].database.synchronous
     world.machines["a"].database.deaf = False
-    follow(world, 3)
+    run_with_follower(world, 3)
     assert not world.machines["a"].database.synchronous
-    assert kinds(world, "a").count("degraded") == 1
+    assert list_event_kinds(world, "a").count("degraded") == 1
 
 
 def test_peer_is_informed_before_commits_become_asynchronous(world: World) -> None:
     world.machines["a"].database.deaf = True
-    follow(world, 1, follows=False)
+    run_with_follower(world, 1, follows=False)
     peer_core = world.machines["b"].core
     assert world.machines["a"].database.synchronous
     assert peer_core is not None
     assert peer_core.behind
     world.machines["a"].database.deaf = False
-    follow(world, 1)
+    run_with_follower(world, 1)
     assert not peer_core.behind, "what was not carried out was taken back"
 
 
 @pytest.mark.parametrize("lost", [0.0, 0.15, 1.0])
 def test_commits_become_asynchronous_only_after_the_peer_acknowledges(world: World, lost: float) -> None:
-    """Although what told it first was lost: if it then took over, it would not say that its data is older.
+    """The peer must know, even if the first notice is lost, or it would not report stale data.
 
-    Where it cannot be told, they wait no longer than stated.
+    If the peer is unreachable, commits wait no longer than documented.
     """
     database = world.machines["a"].database
     peer_core = world.machines["b"].core
@@ -234,18 +234,18 @@ def test_commits_become_asynchronous_only_after_the_peer_acknowledges(world: Wor
     assert peer_core.behind == (lost < 0.2)
     assert world.now - at < (0.05 if not lost else 0.25)
     world.cut = set()
-    follow(world, 1)
+    run_with_follower(world, 1)
     assert database.synchronous
     assert not peer_core.behind
 
 
 def test_handover_aborted_by_a_stall_leaves_no_state(world: World) -> None:
-    """Its time ran out afterwards: commits waited for the other gateway, and the agent believed that they did not."""
+    """A late timeout of the aborted handover must not make the agent misjudge the commit mode."""
     machine = world.machines["a"]
     core = machine.core
     assert core is not None
     machine.database.deaf = True
-    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
     while not core.takeover.yielding:
         world.run(0.001)
     core.recover_from_stall(0.3, world.now)
@@ -258,11 +258,11 @@ def test_asynchronous_configuration_never_waits_for_the_peer() -> None:
     world = World(seed=3, data=True, synchronous=False)
     world.form()
     database = world.machines["a"].database
-    database.synchronous = True  # an earlier agent, configured otherwise, has left it so
-    follow(world, 3)
+    database.synchronous = True  # an earlier agent with other settings left this commit mode
+    run_with_follower(world, 3)
     assert not database.synchronous
     assert database.log.count("SetSynchronous") == 1
-    assert not {"degraded", "synchronous"} & set(kinds(world, "a"))
+    assert not {"degraded", "synchronous"} & set(list_event_kinds(world, "a"))
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
@@ -270,7 +270,7 @@ def test_asynchronous_configuration_never_waits_for_the_peer() -> None:
 
 
 def test_commits_do_not_wait_for_a_gateway_that_left_the_cluster(world: World) -> None:
-    """Commits would have waited for it for ever: who is no member is never missed."""
+    """A former member never times out, so commits would wait for it forever."""
     core = world.machines["a"].core
     assert core is not None
     assert world.machines["a"].database.synchronous
@@ -287,46 +287,46 @@ def test_short_silence_keeps_commits_synchronous(world: World) -> None:
     world.run(0.25)
     world.cut = set()
     world.lan_up["b"] = True
-    follow(world, 2)
+    run_with_follower(world, 2)
     assert world.machines["a"].database.synchronous
-    assert "degraded" not in kinds(world, "a")
+    assert "degraded" not in list_event_kinds(world, "a")
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 0.3, 0.5, 1.0])
 def test_one_lost_slow_heartbeat_keeps_commits_synchronous(interval_s: float) -> None:
-    """Between two heartbeats of 0.5 s the other gateway was taken for silent, twice a second."""
+    """With heartbeats every 0.5 s, the gap between two must not count as silence."""
     world = World(3, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)), data=True)
     world.form()
-    follow(world, 10)
+    run_with_follower(world, 10)
     world.cut = ALL_PATHS
     world.run(0.9 * interval_s)
     world.cut = set()
-    follow(world, 5)
+    run_with_follower(world, 5)
     assert world.machines["a"].database.synchronous, world.log[-5:]
-    assert "degraded" not in kinds(world, "a"), world.log[-5:]
+    assert "degraded" not in list_event_kinds(world, "a"), world.log[-5:]
     world.power_off("b")
     world.run(2 * interval_s + 0.3)
     assert not world.machines["a"].database.synchronous
 
 
 def test_takeover_from_a_degraded_gateway_reports_stale_data(world: World) -> None:
-    follow(world, 1, follows=False)
+    run_with_follower(world, 1, follows=False)
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
-    assert "data_stale" in kinds(world, "b")
+    assert "data_stale" in list_event_kinds(world, "b")
 
 
-def test_a_clean_take_over_does_not_claim_to_be_stale(world: World) -> None:
+def test_clean_takeover_reports_no_stale_data(world: World) -> None:
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
-    assert "data_stale" not in kinds(world, "b")
+    assert "data_stale" not in list_event_kinds(world, "b")
 
 
 @pytest.mark.parametrize("seed", range(6))
 def test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain(seed: int) -> None:
-    """What is writable is active; after everything has healed there is exactly one."""
+    """Only an active gateway's database is writable. After recovery exactly one is."""
     world = World(seed, data=True)
     world.form()
     for _ in range(25):
@@ -339,19 +339,19 @@ def test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain(s
             case 1 if not machine.powered:
                 world.power_on(name)
             case 2 if machine.core is not None:
-                world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+                world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
             case 3:
                 machine.database.silent = not machine.database.silent
             case _:
                 world.set_carrier(name, "lan0", not machine.carrier["lan0"])
-        follow(world, world.dice.choice([0.25, 1, 3]))
+        run_with_follower(world, world.dice.choice([0.25, 1, 3]))
     for name, machine in world.machines.items():
         machine.database.silent = False
         if not machine.powered:
             world.power_on(name)
         world.set_carrier(name, "lan0", True)
-    follow(world, 12)
+    run_with_follower(world, 12)
     (winner,) = active(world)
-    world._tell(world.machines[winner], events.FailoverRequested(HandoverReason.REQUEST))
-    follow(world, 3)
-    assert writable(world) == active(world) == [world.other(winner).name], world.log[-8:]
+    world._send_event(world.machines[winner], events.FailoverRequested(HandoverReason.REQUEST))
+    run_with_follower(world, 3)
+    assert list_writable_gateways(world) == active(world) == [world.other(winner).name], world.log[-8:]

@@ -1,4 +1,4 @@
-"""What a dead or deaf LAN shows, and what silence on such a port is worth."""
+"""Detection of a dead or receive-dead LAN port, and how silence on such a port is judged."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .world import ALL_PATHS, World, active
 
 @pytest.mark.parametrize("seed", range(8))
 def test_passive_gateway_does_not_take_over_when_its_lan_recovers(seed: int) -> None:
-    """It could not see the address, and says so until it has asked again."""
+    """The passive gateway reports the address as unseen until it has probed again."""
     world = World(seed, data=bool(seed % 2))
     world.form()
     world.run(seed * 0.037)
@@ -39,7 +39,7 @@ def test_passive_gateway_with_a_deaf_port_reports_no_peer_fault(world: World, de
 def test_handover_from_a_deaf_port_does_not_bounce_back(seed: int) -> None:
     world = World(seed)
     world.form()
-    world.run(30)  # it has heard guests all the time, and nobody answers for an address that is its own
+    world.run(30)  # this gateway heard guests throughout, and no host answers for its own address
     world.lan.deaf = {"a"}
     world.run(0.3)
     world.fail_over("a")
@@ -50,7 +50,7 @@ def test_handover_from_a_deaf_port_does_not_bounce_back(seed: int) -> None:
 
 @pytest.mark.parametrize("after_s", [4, 0])
 def test_fault_present_at_a_manual_failover_still_counts_on_the_peer(after_s: float) -> None:
-    """The address of A was said not to be seen when an operator moved it to B, whose LAN is dead soon afterwards."""
+    """A's address was reported unseen when an operator moved it to B. Then B's LAN dies."""
     world = World(5)
     world.form()
     unseen = Cause(CauseKind.UNSEEN, 0)
@@ -68,11 +68,11 @@ def test_fault_present_at_a_manual_failover_still_counts_on_the_peer(after_s: fl
 
 
 def test_handover_to_a_gateway_with_a_blocked_port_is_refused(world: World) -> None:
-    """It sees nothing of it itself: the carrier is up."""
+    """The passive gateway cannot detect the fault itself, because its carrier is up."""
     world.lan_up["b"] = False
     world.run(3)
     check = Cause(CauseKind.SERVICE, 0)
-    world._tell(world.machines["a"], events.HealthReport(check, True))
+    world._send_event(world.machines["a"], events.HealthReport(check, True))
     world.run(3)
     world.fail_over("a")
     world.run(1)
@@ -111,7 +111,7 @@ def test_dead_lan_with_carrier_causes_a_failover(world: World) -> None:
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 1.0])
 def test_dead_lan_of_the_passive_causes_no_failover(interval_s: float) -> None:
-    """It hears nobody any more, but had heard others a moment ago; the active one still does (``dead_lan``)."""
+    """The passive gateway stops hearing other hosts, while the active one still does (``dead_lan``)."""
     world = World(1, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)))
     world.form()
     world.reset_measurements()
@@ -127,7 +127,7 @@ def test_dead_lan_of_the_passive_causes_no_failover(interval_s: float) -> None:
 
 
 def test_dead_lan_without_other_hosts_causes_a_failover(world: World) -> None:
-    """Nobody is heard on either side since: the passive is believed, as it had heard others before."""
+    """Neither gateway hears other hosts now. The passive one is trusted, because it heard them before."""
     world.strangers = False
     world.lan_up["a"] = False
     world.run(6)
@@ -135,7 +135,7 @@ def test_dead_lan_without_other_hosts_causes_a_failover(world: World) -> None:
 
 
 @pytest.mark.parametrize("name", ["lan_up", "deaf"])
-def test_address_that_was_already_silent_is_no_evidence(world: World, name: str) -> None:
+def test_address_that_was_already_silent_does_not_prove_peer_failure(world: World, name: str) -> None:
     """The passive gateway's own port passes nothing, and then the cables fail, too."""
     if name == "lan_up":
         world.lan_up.update(b=False)
@@ -148,7 +148,7 @@ def test_address_that_was_already_silent_is_no_evidence(world: World, name: str)
 
 
 def test_a_dead_active_gateway_whose_port_was_dead_before_is_replaced(world: World) -> None:
-    """Others are heard on the passive gateway's port: it is not the one that is cut off."""
+    """The passive gateway hears other hosts, so its own port is not the broken one."""
     world.lan_up.update(a=False)
     world.run(1.4)
     world.power_off("a", switched=True)

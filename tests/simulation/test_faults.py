@@ -1,4 +1,4 @@
-"""Two decision cores in a simulated world: each fault, and what must come of it."""
+"""Basic faults of a simulated pair, and the expected result of each."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .machine import Machine
 from .world import ALL_PATHS, World, active
 
 
-def beat_of(world: World, name: str) -> Heartbeat:
+def get_heartbeat(world: World, name: str) -> Heartbeat:
     core = world.machines[name].core
     assert core is not None
     return core.beat(MessageType.BEAT)
@@ -44,7 +44,7 @@ def test_returning_gateway_does_not_fail_back(world: World) -> None:
 
 def test_manual_failover_is_quick_and_never_duplicates_the_address(world: World) -> None:
     machine = world.machines["a"]
-    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
     assert active(world) == ["b"], world.log
     assert world.holders() == ["b"], world.log
@@ -54,12 +54,12 @@ def test_manual_failover_is_quick_and_never_duplicates_the_address(world: World)
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_a_late_message_of_another_path_does_not_look_like_two_actives(seed: int) -> None:
+def test_late_message_on_another_path_is_not_mistaken_for_a_split_brain(seed: int) -> None:
     world = World(seed)
     world.form()
     for _ in range(6):
         name = active(world)[0]
-        world._tell(world.machines[name], events.FailoverRequested(HandoverReason.REQUEST))
+        world._send_event(world.machines[name], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(0.4)
         assert active(world) == [world.other(name).name], world.log
     assert not any("both gateways were active" in line.lower() for line in world.log), world.log
@@ -68,7 +68,7 @@ def test_a_late_message_of_another_path_does_not_look_like_two_actives(seed: int
 def test_failover_is_refused_without_a_peer(world: World) -> None:
     world.power_off("b")
     world.run(2)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     assert not world.machines["a"].handovers[-1].ok
     assert active(world) == ["a"]
 
@@ -93,7 +93,7 @@ def test_killed_agent_is_replaced_within_a_lease_without_split_brain(world: Worl
 
 @pytest.mark.parametrize("moment", range(60))
 def test_agent_killed_between_two_renewals_is_replaced_in_time(moment: int) -> None:
-    """The passive knows the end of the lease however short before the death it was renewed."""
+    """The passive gateway knows when the lease ends, even if it was renewed just before the kill."""
     world = World(moment)
     world.form()
     world.run(0.009 * moment)
@@ -155,9 +155,9 @@ def test_arp_replies_without_heartbeats_delay_a_takeover_by_two_leases(world: Wo
 
 
 def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: World) -> None:
-    """Over all again as soon as one is silent, or the other gateway has to ask."""
+    """All paths are used again as soon as one is silent, or the peer sends probes."""
 
-    def spread(name: str) -> bool:
+    def alternates_paths(name: str) -> bool:
         core = world.machines[name].core
         assert core is not None
         return core.beat(MessageType.BEAT).spread
@@ -168,19 +168,21 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
         return [path.loss_percent(world.timing.interval_s) for path in core.paths.values()]
 
     world.run(15)
-    assert spread("a")
-    assert spread("b")
+    assert alternates_paths("a")
+    assert alternates_paths("b")
     assert max(losses("a") + losses("b")) < 3, "half of the heartbeats is no loss"
     world.cut = {"sync"}
     world.run(1.5)
-    assert not spread("a")
-    assert not spread("b")
+    assert not alternates_paths("a")
+    assert not alternates_paths("b")
     world.cut = set()
     world.run(1.5)
-    assert spread("a")
-    assert spread("b")
-    world._tell(world.machines["a"], events.Heard("sync", replace(beat_of(world, "b"), kind=MessageType.PROBE)))
-    assert not spread("a")
+    assert alternates_paths("a")
+    assert alternates_paths("b")
+    world._send_event(
+        world.machines["a"], events.Heard("sync", replace(get_heartbeat(world, "b"), kind=MessageType.PROBE))
+    )
+    assert not alternates_paths("a")
     world.run(15)
     world.loss = 0.2
     world.run(20)
@@ -189,7 +191,7 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
 
 
 def test_gateways_align_their_heartbeats(world: World) -> None:
-    """Who hears a heartbeat sends its own with it if it is due soon; the pace stays."""
+    """A gateway that receives a heartbeat sends its own if it is due soon. The rate stays the same."""
     sent: list[tuple[float, str]] = []
 
     def note(sender: Machine, effect: events.Effect) -> None:
@@ -203,7 +205,7 @@ def test_gateways_align_their_heartbeats(world: World) -> None:
     assert len(together) > 90
 
 
-def test_isolation_is_the_documented_limit_and_heals_alone(world: World) -> None:
+def test_total_isolation_causes_a_split_brain_that_ends_automatically(world: World) -> None:
     world.cut = {"sync", "backup"}
     world.isolated = True
     world.run(3)
@@ -221,7 +223,7 @@ def cut_one_way(world: World, talker: str, cut: bool = True) -> None:
     """Let nothing pass from one gateway to the other one, while the other direction works."""
     for path in ALL_PATHS:
         world.wires[path, talker].cut = cut
-    world.isolated = cut  # who does not hear the other's heartbeats hears no answer for its address either
+    world.isolated = cut  # a gateway that misses the peer's heartbeats also misses the answers to its probes
 
 
 def test_deaf_passive_gateway_takes_over_and_the_peer_notices(world: World) -> None:
@@ -259,7 +261,7 @@ def test_deaf_active_gateway_stays_active(world: World) -> None:
     assert world.both == world.none_longest == 0
 
 
-def test_gates_delay_a_takeover_but_do_not_prevent_it(world: World) -> None:
+def test_takeover_blockers_delay_a_takeover_but_do_not_prevent_it(world: World) -> None:
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.strangers = False
@@ -273,14 +275,14 @@ def test_gates_delay_a_takeover_but_do_not_prevent_it(world: World) -> None:
 def test_guest_using_the_virtual_ip_does_not_delay_a_takeover(world: World) -> None:
     world.power_off("a")
     for _ in range(30):
-        world.stranger_claims("b")
+        world.inject_address_conflict("b")
         world.run(0.01)
     assert world.holders() == ["b"], world.log
     assert any(note.kind == "conflict" for note in world.machines["b"].notes)
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_two_that_boot_together_end_with_one_active(seed: int) -> None:
+def test_simultaneous_boot_ends_with_one_active_gateway(seed: int) -> None:
     world = World(seed)
     world.start("a")
     world.run(world.dice.random() * 0.2)
@@ -319,9 +321,9 @@ def test_failover_works_with_one_second_heartbeats() -> None:
 
 
 def test_a_gateway_in_maintenance_is_not_handed_the_role(world: World) -> None:
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.3)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["a"]
     assert "maintenance" in world.machines["a"].handovers[-1].text
@@ -343,8 +345,8 @@ def test_terms_only_grow_and_are_unique() -> None:
 
 @pytest.mark.parametrize("apart_ms", [0, 1, 50, 90])
 @pytest.mark.parametrize("first", ["a", "b"])
-def test_two_that_boot_together_never_hold_the_address_both(first: str, apart_ms: int) -> None:
-    """The one that goes second waits for the one that goes first from when both are ready, not from when it booted."""
+def test_simultaneous_boot_never_duplicates_the_address(first: str, apart_ms: int) -> None:
+    """The loser of the tie-break starts waiting when both are ready, not when it boots."""
     for seed in range(3):
         world = World(seed)
         world.start(first)

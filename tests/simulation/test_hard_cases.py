@@ -1,4 +1,4 @@
-"""Hard cases that no other module has: what once broke two-node clusters, each with the rule that closes it."""
+"""Scenarios for the hard cases that no other test module covers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Phase
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 
-from .kernel import latest_s
+from .kernel import max_expiry_delay_s
 from .machine import MACS, Machine
 from .world import ADDRESS, ALL_PATHS, World, active
 
@@ -24,7 +24,7 @@ def world() -> World:
 
 
 @pytest.fixture
-def shared() -> World:
+def data_world() -> World:
     """A pair that shares a database, with guests who write."""
     world = World(seed=7, data=True, replicates=True)
     world.form()
@@ -44,7 +44,7 @@ def test_gateway_that_served_guests_wins_a_split_brain(world: World) -> None:
     world.strangers = False
     world.run(3 * world.timing.lease_s + 1)
     assert active(world) == ["a", "b"], world.log
-    world.machines["a"].sees(AddressClaim(b"\xaa\0\0\0\0\7", "10.0.0.7"))
+    world.machines["a"].receive_frame(AddressClaim(b"\xaa\0\0\0\0\7", "10.0.0.7"))
     world.cut = set()
     world.isolated = False
     world.run(0.3)
@@ -52,7 +52,7 @@ def test_gateway_that_served_guests_wins_a_split_brain(world: World) -> None:
     assert world.holders() == ["a"], world.log[-5:]
 
 
-def test_blind_port_counts_again_once_the_peer_was_seen_on_it(world: World) -> None:
+def test_port_silence_is_trusted_again_once_the_peer_was_seen_on_it(world: World) -> None:
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.set_carrier("b", "lan0", True)
@@ -87,7 +87,7 @@ def test_forged_arp_reply_is_also_limited_after_a_switch_restart(world: World) -
     world.run(10)
     assert world.holders() == ["b"], world.log
     world.reset_measurements()
-    world.stranger_claims("b", MACS["a"])
+    world.inject_address_conflict("b", MACS["a"])
     world.lan.forged_until = world.now + 60
     world.run(60)
     assert world.holders() == ["b"], world.log
@@ -96,9 +96,9 @@ def test_forged_arp_reply_is_also_limited_after_a_switch_restart(world: World) -
 
 @pytest.mark.parametrize("seed", range(8))
 def test_lost_probes_do_not_end_a_hold_early(seed: int) -> None:
-    """Hard case ``leaving_hold``: the agent of A is dead, its kernel answers, and one frame of three is lost.
+    """Hard case ``leaving_hold``: A's agent is dead, its kernel answers, and one frame in three is lost.
 
-    The kernel ends a lease up to 1.1 s late: so long a lost probe round may make two, never before the lease's end.
+    The kernel expires a lease up to 1.1 s late. A lost probe round may cause a split-brain only during that time.
     """
     world = World(seed)
     world.form()
@@ -110,12 +110,12 @@ def test_lost_probes_do_not_end_a_hold_early(seed: int) -> None:
     world.loss = 0.3
     world.run(world.timing.lease_s + 2.5)
     assert active(world) == ["b"], world.log
-    assert world.both < latest_s(world.timing.lease_s), world.log
+    assert world.both < max_expiry_delay_s(world.timing.lease_s), world.log
 
 
 @pytest.mark.parametrize("seed", range(40))
 def test_packet_loss_raises_the_number_of_required_probes(seed: int) -> None:
-    """Hard case ``leaving_hold``: the loss is known before A's agent dies. Five probes failed one time in 20."""
+    """Hard case ``leaving_hold``: the loss is measured before A's agent dies. Five probes are too few."""
     world = World(seed)
     world.form()
     world.loss = 0.2
@@ -129,10 +129,10 @@ def test_packet_loss_raises_the_number_of_required_probes(seed: int) -> None:
 
 
 def test_one_lost_reply_after_the_lease_does_not_count_as_silence(world: World) -> None:
-    """Hard case ``leaving_hold``: A's kernel ends the lease as late as it can, and meanwhile one question is lost."""
+    """Hard case ``leaving_hold``: A's kernel expires the lease as late as possible, and one probe is lost."""
     a = world.machines["a"]
     b = world.machines["b"]
-    a.expires_late(latest_s(a.leased_for_s))
+    a.delay_lease_expiry(max_expiry_delay_s(a.leased_for_s))
     world.kill("a")
     world.run(a.lease_until - 0.35 - world.now)
     assert b.core is not None
@@ -154,8 +154,8 @@ def test_claim_after_a_hold_is_undone_if_the_peer_still_answers(world: World) ->
     world.kill("a")
     world.run(world.timing.lease_s + 1.5)
     assert active(world) == ["b"]
-    world.machines["a"].leases(ADDRESS, world.timing.lease_s)
-    world.machines["b"].sees(AddressClaim(MACS["a"], ADDRESS))
+    world.machines["a"].lease_address(ADDRESS, world.timing.lease_s)
+    world.machines["b"].receive_frame(AddressClaim(MACS["a"], ADDRESS))
     world.run(0.01)
     assert active(world) == [], world.log
     assert world.both < 0.01, world.log
@@ -164,21 +164,21 @@ def test_claim_after_a_hold_is_undone_if_the_peer_still_answers(world: World) ->
     assert world.holders() == ["b"], world.log
 
 
-def test_waiting_commit_fails_when_the_gateway_is_demoted(shared: World) -> None:
-    """Hard case ``demotion``: B is dead, the commit waits; A loses the role before it could go on alone."""
-    shared.power_off("b", switched=True)
-    assert shared.replication is not None
-    a = shared.machines["a"]
-    shared.replication.write(a, 0)
+def test_waiting_commit_fails_when_the_gateway_is_demoted(data_world: World) -> None:
+    """Hard case ``demotion``: a commit waits for the dead B, and A is demoted before it turns asynchronous."""
+    data_world.power_off("b", switched=True)
+    assert data_world.replication is not None
+    a = data_world.machines["a"]
+    data_world.replication.write(a, 0)
     (number,) = a.database.waiting
     a.perform([events.Release(), events.DemoteData()])
-    shared.run(3)
-    assert number not in shared.replication.acknowledged
+    data_world.run(3)
+    assert number not in data_world.replication.acknowledged
     assert not a.database.waiting
 
 
 def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> None:
-    """Hard case ``gates``: and it forbids nothing."""
+    """Hard case ``gates``: maintenance delays a claim, but does not prevent it."""
     b = world.machines["b"]
     b.maintenance = True
     world.start("b")
@@ -192,43 +192,43 @@ def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> No
     assert active(world) == ["b"], world.log
 
 
-def test_a_flapping_check_moves_the_role_ever_less_often(world: World) -> None:
-    """Hard case ``health_flapping``: first one gateway's, then the other one's, and so on for a quarter of an hour."""
+def test_flapping_check_causes_failovers_at_growing_intervals(world: World) -> None:
+    """Hard case ``health_flapping``: the check fails on each gateway in turn, for 15 minutes."""
     moves = len(world.terms)
     for _ in range(45):
         ill = active(world)[0]
-        world.machines[ill].tell(events.HealthReport(CARD, True))
+        world.machines[ill].send_event(events.HealthReport(CARD, True))
         world.run(10)
-        world.machines[ill].tell(events.HealthReport(CARD, False))
+        world.machines[ill].send_event(events.HealthReport(CARD, False))
         world.run(5.5)
-        world.machines[ill].tell(events.HealthReport(CARD, False))
+        world.machines[ill].send_event(events.HealthReport(CARD, False))
         world.run(4.5)
     assert 2 <= len(world.terms) - moves <= 5, "60, 120, 240, 480 s apart"
     assert world.both == 0
     assert world.none_longest < 0.05
 
 
-def test_unreplicated_writes_are_quarantined_after_both_were_powered_off(shared: World) -> None:
+def test_unreplicated_writes_are_quarantined_after_both_were_powered_off(data_world: World) -> None:
     """Hard case ``degraded``: A wrote alone and died; B served without that, and A came back."""
-    replication = shared.replication
+    replication = data_world.replication
     assert replication is not None
-    shared.power_off("b")
-    shared.run(5)
-    a = shared.machines["a"]
-    b = shared.machines["b"]
+    data_world.power_off("b")
+    data_world.run(5)
+    a = data_world.machines["a"]
+    b = data_world.machines["b"]
     alone = a.database.rows - b.database.rows
     assert len(alone) > 5
     assert alone <= replication.acknowledged.keys()
-    shared.power_off("a")
-    shared.start("b")
-    shared.run(shared.timing.boot_hold_s + shared.timing.stale_wait_s + 2)
-    assert active(shared) == ["b"]
+    data_world.power_off("a")
+    data_world.start("b")
+    data_world.run(data_world.timing.boot_hold_s + data_world.timing.stale_wait_s + 2)
+    assert active(data_world) == ["b"]
     assert "data_stale" in {note.kind for note in b.notes}
-    shared.power_on("a")
-    shared.run(15)
-    assert active(shared) == ["b"]
+    data_world.power_on("a")
+    data_world.run(15)
+    assert active(data_world) == ["b"]
     assert alone <= a.database.quarantine
-    assert replication.forgotten(b) == []
+    assert replication.list_forgotten_writes(b) == []
     assert b.core is not None
     assert b.core.data.commits_wait_for_peer()
 
@@ -245,7 +245,7 @@ def test_late_renewal_is_undone_at_once(world: World, effect: type) -> None:
     def stand_still(machine: Machine, what: events.Effect) -> None:
         if machine is a and isinstance(what, effect):
             world.observers.clear()
-            a.at_effect(1, lambda: a.stand_still(6.0))
+            a.run_before_effect(1, lambda: a.stand_still(6.0))
 
     world.observers.append(stand_still)
     world.run(12)
@@ -262,7 +262,7 @@ def test_stalled_claim_yields_to_the_serving_gateway(world: World) -> None:
     def stand_still(machine: Machine, what: events.Effect) -> None:
         if machine is b and isinstance(what, events.Claim):
             world.observers.clear()
-            b.at_effect(1, lambda: b.stand_still(4.0))
+            b.run_before_effect(1, lambda: b.stand_still(4.0))
 
     world.observers.append(stand_still)
     world.fail_over("a")
@@ -274,7 +274,7 @@ def test_stalled_claim_yields_to_the_serving_gateway(world: World) -> None:
 
 
 @pytest.mark.parametrize("clock_too", [False, True])
-def test_a_paused_machine_whose_clock_stood_still_yields_within_a_heartbeat(world: World, clock_too: bool) -> None:
+def test_paused_machine_with_a_stopped_clock_steps_down_within_a_heartbeat(world: World, clock_too: bool) -> None:
     world.pause("a", 7.0, clock_too)
     world.run(3)
     assert len(active(world)) == 1, world.log
@@ -289,13 +289,13 @@ def test_address_conflict_triggers_one_announcement_in_ten_seconds(world: World)
         lambda machine, effect: announced.append(world.now) if isinstance(effect, events.Announce) else None
     )
     for _ in range(250):
-        world.stranger_claims("a")
+        world.inject_address_conflict("a")
         world.run(0.1)
     assert 2 <= len(announced) <= 3
 
 
 def test_a_guest_that_missed_the_announcements_is_served_again(world: World) -> None:
-    """Hard case ``announcements``: its neighbour cache names the dead gateway until it looks anew."""
+    """Hard case ``announcements``: the guest's ARP cache names the dead gateway until it expires."""
     for guest in world.lan.guests:
         guest.cache = None
     world.run(3)
@@ -310,14 +310,14 @@ def test_a_guest_that_missed_the_announcements_is_served_again(world: World) -> 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_write_lease_ends_before_the_address_lease(seed: int) -> None:
-    """Hard case ``database_lease``: whatever the moment at which the agent dies."""
+    """Hard case ``database_lease``: the order holds whenever the agent dies."""
     world = World(seed, data=True, replicates=True)
     world.form()
     world.run(0.37 * seed)
     a = world.machines["a"]
     world.kill("a")
-    while a.holds():
-        holds_address = a.holds()
+    while a.holds_address():
+        holds_address = a.holds_address()
         writes = a.database.takes_writes()
         world.run(0.01)
     assert holds_address
@@ -326,7 +326,7 @@ def test_write_lease_ends_before_the_address_lease(seed: int) -> None:
 
 @pytest.mark.parametrize("number", range(1, 16))
 def test_crash_at_any_step_of_a_claim_never_reuses_its_term(world: World, number: int) -> None:
-    """Hard case ``terms``: wherever the agent ends, no term is used twice, and the pair is whole again."""
+    """Hard case ``terms``: wherever the agent crashes, no term is used twice, and the pair recovers."""
     for _ in range(2):
         world.machines["b"].crash_at_effect(number)
         world.fail_over("a") if active(world) == ["a"] else None

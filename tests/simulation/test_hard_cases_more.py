@@ -11,29 +11,29 @@ from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Phase
 from .world import ADDRESS, ALL_PATHS, World, active
 
 
-def core_of(world: World, name: str) -> Core:
+def get_core(world: World, name: str) -> Core:
     core = world.machines[name].core
     assert core is not None
     return core
 
 
-def phase(world: World, name: str) -> Phase:
-    return core_of(world, name).phase
+def get_phase(world: World, name: str) -> Phase:
+    return get_core(world, name).phase
 
 
-def peer_answers(world: World, name: str) -> events.AddressSeen:
-    """Return what a gateway sees if the other one's MAC answers for the virtual IP."""
-    return events.AddressSeen("lan0", core_of(world, name).peer_mac("lan0"), ADDRESS)
+def make_peer_arp_reply(world: World, name: str) -> events.AddressSeen:
+    """Return the frame that a gateway receives when the peer answers for the virtual IP."""
+    return events.AddressSeen("lan0", get_core(world, name).peer_mac("lan0"), ADDRESS)
 
 
-def deafen(world: World) -> None:
-    """What goes to A over the guests' network is lost; what A sends arrives."""
+def drop_inbound_lan_frames(world: World) -> None:
+    """Drop all frames to A on the guests' network. A's own frames still arrive."""
     world.lan.deaf = {"a"}
     world.watch()
 
 
 def lose_one_answer(world: World, name: str) -> None:
-    """Let time pass until a gateway has asked once more, and lose that question."""
+    """Run until a gateway sends its next probe, and drop that probe."""
     probe_times = world.machines[name].asked
     before = len(probe_times)
     world.loss = 1.0
@@ -45,8 +45,8 @@ def lose_one_answer(world: World, name: str) -> None:
 
 
 def test_port_that_sends_but_does_not_receive_is_detected(world: World) -> None:
-    """The active's heartbeats still arrive on that port, hence it takes more questions in vain."""
-    deafen(world)
+    """The active gateway's heartbeats still arrive on that port, so more probes must go unanswered."""
+    drop_inbound_lan_frames(world)
     world.run(5)
     assert active(world) == ["a"], "a few lost answers are no dead network"
     world.run(7)
@@ -62,7 +62,7 @@ def test_silence_on_a_bounced_port_does_not_prove_the_lease_end() -> None:
         world.reset_measurements()
         world.kill("a")
         world.run(0.3)
-        assert phase(world, "b") is Phase.HOLDING
+        assert get_phase(world, "b") is Phase.HOLDING
         world.lan_up["b"] = False
         world.set_carrier("b", "lan0", False)
         world.run(0.4)
@@ -76,7 +76,7 @@ def test_silence_on_a_bounced_port_does_not_prove_the_lease_end() -> None:
 
 @pytest.mark.parametrize("lasts", [11.3, 20])
 def test_reference_that_is_dead_for_both_causes_no_failover(lasts: float) -> None:
-    """Each gateway finds that out for itself, up to a second apart, and so it does when it is back."""
+    """The gateways notice the failure, and later the recovery, up to a second apart."""
     for part in range(10):
         world = World(seed=part)
         world.references = True
@@ -94,17 +94,17 @@ def test_reference_that_is_dead_for_both_causes_no_failover(lasts: float) -> Non
     [events.MaintenanceSet(True), events.HealthReport(Cause(CauseKind.NO_REFERENCE), True)],
     ids=["maintenance", "reference"],
 )
-def test_gate_stops_blocking_a_takeover_after_three_leases(world: World, gate: events.Event) -> None:
-    world._tell(world.machines["b"], gate)
+def test_takeover_blocker_expires_after_three_leases(world: World, gate: events.Event) -> None:
+    world._send_event(world.machines["b"], gate)
     world.power_off("a")
     world.run(3 * world.timing.lease_s - 0.1)
-    assert phase(world, "b") is Phase.WAITING, world.log
+    assert get_phase(world, "b") is Phase.WAITING, world.log
     assert not active(world), world.log
     world.run(1.5)
     assert active(world) == ["b"], world.log
 
 
-def test_cables_that_flap_on_both_move_the_role_ever_more_rarely(world: World) -> None:
+def test_flapping_cables_cause_failovers_at_growing_intervals(world: World) -> None:
     """The cable of the active is pulled every 8 s, for 5 s: the second move waits 60 s."""
     moves = len(world.terms)
     for _ in range(10):
@@ -131,7 +131,7 @@ def test_repeatedly_rebooting_gateway_causes_no_further_failover(world: World) -
 
 
 def test_expired_lease_is_never_renewed_even_without_peer_contact(world: World) -> None:
-    """Hard case ``stalls``: nothing but the clock tells this agent that it stood still."""
+    """Hard case ``stalls``: only the clock tells this agent that it was stalled."""
     world.cut = ALL_PATHS
     world.isolated = True
     world.freeze("a")
@@ -145,7 +145,7 @@ def test_expired_lease_is_never_renewed_even_without_peer_contact(world: World) 
 
 
 def test_stray_shared_address_on_the_passive_gateway_is_removed(world: World) -> None:
-    world.isolated = True  # the active gateway cannot see it
-    world.machines["b"].leases(ADDRESS, 1000)
+    world.isolated = True  # the active gateway cannot see the stray address
+    world.machines["b"].lease_address(ADDRESS, 1000)
     world.run(1.5)
     assert world.holders() == ["a"], world.log

@@ -1,4 +1,4 @@
-"""Heartbeats that are replayed, forged and flooded: nobody's role moves, and a recording is no sign of life."""
+"""Replayed, forged and flooded heartbeats cause no failover, and do not count as a sign of life."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from .world import ALL_PATHS, PATHS, World, active
 
 #: Paths that a guest can reach; the others are cables between the two.
 OF_GUESTS = frozenset({"service", "lan0 (Ethernet)"})
-#: How often somebody sends, s, and how many at a time.
+#: Interval between bursts of hostile datagrams, s, and the size of a burst.
 INTERVAL_S = 0.005
 AT_ONCE = 5
 
@@ -26,8 +26,8 @@ Recording = dict[tuple[str, str], list[bytes]]
 Shot = tuple[str, str, bytes]
 
 
-def record(world: World, seconds: float, fail_over: str = "") -> Recording:
-    """Return what both gateways send meanwhile, with a fail-over from one of them among it."""
+def record_datagrams(world: World, seconds: float, fail_over: str = "") -> Recording:
+    """Return the datagrams that both gateways send during a period that includes a failover."""
     recording: Recording = {where: [] for where in world.wires}
     for where, wire in world.wires.items():
         wire.tap = recording[where].append
@@ -40,8 +40,8 @@ def record(world: World, seconds: float, fail_over: str = "") -> Recording:
     return recording
 
 
-def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Shot]:
-    """Return path, victim and datagram of a recording: on its own path, on another one, and thrown back."""
+def build_replays(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Shot]:
+    """Return path, target and datagram of each replay: on its own path, on another, and back to its sender."""
     shots = []
     for (path, sender), datagrams in recording.items():
         victim = "b" if sender == "a" else "a"
@@ -51,15 +51,16 @@ def replayed(recording: Recording, paths: frozenset[str] = ALL_PATHS) -> list[Sh
     return [shot for shot in shots if shot[0] in paths]
 
 
-def forged(world: World, recording: Recording) -> list[Shot]:
-    """Return what somebody makes who has no key, from genuine datagrams and from nothing."""
+def build_forgeries(world: World, recording: Recording) -> list[Shot]:
+    """Return datagrams forged without the key, both from genuine datagrams and from scratch."""
     dice = world.dice
     shots = []
-    for path, victim, data in replayed(recording):
+    for path, victim, data in build_replays(recording):
         unsigned = bytearray(data[:-32])
-        unsigned[36:44] = dice.randrange(2**62, 2**63).to_bytes(8, "big")  # a counter of the future
+        # A sequence number that has not been used yet.
+        unsigned[36:44] = dice.randrange(2**62, 2**63).to_bytes(8, "big")
         wrong = hmac.digest(dice.randbytes(32), bytes(unsigned), "sha256")
-        for one in (
+        for datagram in (
             bytes(unsigned) + wrong,
             bytes(unsigned) + data[-32:],
             data[: dice.randrange(1, len(data))],
@@ -67,7 +68,7 @@ def forged(world: World, recording: Recording) -> list[Shot]:
             dice.randbytes(dice.randrange(1, 1400)),
             data + b"\0",
         ):
-            shots.append((path, victim, one))
+            shots.append((path, victim, datagram))
     for victim, sender in ("ab", "ba"):
         strange = Codec(
             b"simulate",
@@ -88,27 +89,27 @@ def forged(world: World, recording: Recording) -> list[Shot]:
     return shots
 
 
-def fire(world: World, shots: list[Shot], seconds: float, at_once: int = AT_ONCE) -> None:
-    """Have somebody send these again and again for a while."""
+def send_repeatedly(world: World, shots: list[Shot], seconds: float, at_once: int = AT_ONCE) -> None:
+    """Send these datagrams repeatedly for a while."""
     until = world.now + seconds
-    magazine = _endless(world, shots)
+    magazine = _repeat_forever(world, shots)
 
-    def volley() -> None:
+    def send_batch() -> None:
         if world.now < until:
             for _ in range(at_once):
                 path, victim, data = next(magazine)
-                world.machines[victim].arrives(path, data)
-            world.at(INTERVAL_S, volley)
+                world.machines[victim].receive_datagram(path, data)
+            world.at(INTERVAL_S, send_batch)
 
-    world.at(0.0, volley)
+    world.at(0.0, send_batch)
 
 
-def _endless(world: World, shots: list[Shot]) -> Iterator[Shot]:
+def _repeat_forever(world: World, shots: list[Shot]) -> Iterator[Shot]:
     while True:
         yield from world.dice.sample(shots, len(shots))
 
 
-def counters(world: World) -> Counter[str]:
+def get_drop_counters(world: World) -> Counter[str]:
     totals: Counter[str] = Counter()
     for machine in world.machines.values():
         assert machine.runtime is not None
@@ -116,35 +117,35 @@ def counters(world: World) -> Counter[str]:
     return totals
 
 
-def refused_without_a_move(world: World, shots: list[Shot]) -> Counter[str]:
-    """Fire at a pair whose active gateway is A, see that nothing moves, and return what was refused."""
+def assert_refused_without_failover(world: World, shots: list[Shot]) -> Counter[str]:
+    """Send the datagrams, assert that A stays active, and return the counts of rejections."""
     terms = list(world.terms)
-    before = counters(world)
-    fire(world, shots, 10)
+    before = get_drop_counters(world)
+    send_repeatedly(world, shots, 10)
     world.run(12)
     assert active(world) == world.holders() == ["a"], world.log
     assert world.terms == terms, world.log
     assert world.both == world.none_longest == 0
-    return counters(world) - before
+    return get_drop_counters(world) - before
 
 
 def test_replay_of_an_earlier_term_causes_no_failover(world: World) -> None:
-    """Signed by both, and true once: A handed over to B then, and let go of the address."""
-    shots = replayed(record(world, 2, fail_over="a"))
+    """The replayed messages are correctly signed, and come from a real handover from A to B."""
+    shots = build_replays(record_datagrams(world, 2, fail_over="a"))
     assert active(world) == ["b"]
     world.fail_over("b")
     world.run(2)
     assert active(world) == ["a"]
     world.reset_measurements()
-    refused = refused_without_a_move(world, shots)
+    refused = assert_refused_without_failover(world, shots)
     assert refused[DropReason.REPLAY.value] > 1000
     assert refused[DropReason.STRANGER.value] > 1000
 
 
 @pytest.mark.parametrize("paths", [OF_GUESTS, ALL_PATHS], ids=["guests", "all"])
 def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: frozenset[str]) -> None:
-    """Both agents have started anew since; each asks who is unknown to answer a number that it drew itself."""
-    shots = replayed(record(world, 2), paths)
+    """Both agents have restarted since the recording, and each challenges unknown senders."""
+    shots = build_replays(record_datagrams(world, 2), paths)
     world.fail_over("a")
     world.run(2)
     for name in "ab":
@@ -153,12 +154,12 @@ def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: 
     for name in "ab":
         world.power_on(name)
     world.reset_measurements()
-    fire(world, shots, 10)
+    send_repeatedly(world, shots, 10)
     world.run(10)
     assert len(active(world)) == 1, world.log
     assert world.holders() == active(world), world.log
     assert world.both == 0, world.log
-    assert counters(world)[DropReason.UNPROVEN.value] > 100
+    assert get_drop_counters(world)[DropReason.UNPROVEN.value] > 100
     terms = list(world.terms)
     world.run(5)
     assert world.terms == terms
@@ -166,10 +167,10 @@ def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: 
 
 
 def test_replay_of_the_dead_active_does_not_delay_the_takeover(world: World) -> None:
-    heard = record(world, 2)
-    shots = [shot for shot in replayed(heard) if shot[1] == "b"]
+    heard = record_datagrams(world, 2)
+    shots = [shot for shot in build_replays(heard) if shot[1] == "b"]
     world.power_off("a", switched=True)
-    fire(world, shots, 5)
+    send_repeatedly(world, shots, 5)
     world.run(0.4)
     assert active(world) == world.holders() == ["b"], world.log
     assert world.none_longest < 0.3, world.log
@@ -179,14 +180,14 @@ def test_replay_of_the_dead_active_does_not_delay_the_takeover(world: World) -> 
 
 
 @pytest.mark.parametrize("elicits", [False, True])
-def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World, elicits: bool) -> None:
-    """A guest who had them pass through his machine kept them, and hands them out once their sender is dead.
+def test_delayed_heartbeats_of_a_dead_gateway_do_not_delay_the_takeover(world: World, elicits: bool) -> None:
+    """A guest intercepts heartbeats, and delivers them after their sender has died.
 
-    :param elicits: he has an old datagram of the other gateway's, which the active one answers each time.
+    :param elicits: the guest also replays an old datagram of the peer, which the active gateway answers each time.
     """
     old = []
     if elicits:
-        old = record(world, 1)["service", "b"]
+        old = record_datagrams(world, 1)["service", "b"]
         world.kill("b")
         world.run(1)
         world.start("b", machine_boot=False)
@@ -197,14 +198,14 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
     wire.cut = True
     for _ in range(2000 if elicits else 1):
         if elicits:
-            world.machines["a"].arrives("service", old[0])
+            world.machines["a"].receive_datagram("service", old[0])
         world.run(0.0025 if elicits else 5)
     wire.tap = None
     world.reset_measurements()
     world.power_off("a", switched=True)
     assert len(kept) > (400 if elicits else 20)
     for datagram in kept:
-        world.machines["b"].arrives("service", datagram)
+        world.machines["b"].receive_datagram("service", datagram)
         world.run(0.09)
         if world.holders():
             break
@@ -213,18 +214,18 @@ def test_withheld_heartbeats_of_the_dead_active_delay_no_take_over(world: World,
 
 
 def test_forged_datagrams_cause_no_failover(world: World) -> None:
-    shots = forged(world, record(world, 0.5))
-    refused = refused_without_a_move(world, shots)
+    shots = build_forgeries(world, record_datagrams(world, 0.5))
+    refused = assert_refused_without_failover(world, shots)
     assert refused[DropReason.BAD_SIGNATURE.value] > 1000
     assert refused[DropReason.MALFORMED.value] > 1000
 
 
 def test_flood_on_the_guest_network_causes_no_failover(world: World) -> None:
-    """More at once than a socket keeps: what the gateways say to each other there is lost, and the cables suffice."""
-    heard = record(world, 1)
-    shots = [shot for shot in replayed(heard) + forged(world, heard) if shot[0] in OF_GUESTS]
+    """The flood overflows the sockets, so heartbeats on that network are lost. The direct cables suffice."""
+    heard = record_datagrams(world, 1)
+    shots = [shot for shot in build_replays(heard) + build_forgeries(world, heard) if shot[0] in OF_GUESTS]
     terms = list(world.terms)
-    fire(world, shots, 0.4, at_once=6 * SOCKET_HOLDS)
+    send_repeatedly(world, shots, 0.4, at_once=6 * SOCKET_HOLDS)
     world.run(3)
     assert active(world) == world.holders() == ["a"], world.log
     assert world.terms == terms, world.log

@@ -1,4 +1,4 @@
-"""Each invariant can fail: a world in which it is broken, and what the checks say of it."""
+"""Each invariant detects a world that violates it."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ from .arbiter import ArbiterWorld
 from .faults import KINDS, NEEDS_ARBITER, Fault, inject
 from .hours import run_seeds
 from .invariants import NAMES, Checks
-from .run import COMPARED_EVERY, Case, judged, run
+from .run import COMPARED_EVERY, Case, run, run_and_check_determinism
 from .shrink import shrink
 from .single_fault import STATED
-from .single_fault import single_fault as may_cost
+from .single_fault import get_single_fault_limits as may_cost
 from .world import ADDRESS, World, active
 
 
-def holds_on(world: World, name: str, seconds: float = 60.0) -> None:
-    """A kernel that takes the address, whoever is active, and does not let go."""
+def make_kernel_keep_address(world: World, name: str, seconds: float = 60.0) -> None:
+    """Make a kernel add the address and never remove it, whichever gateway is active."""
     machine = world.machines[name]
-    machine.drops = lambda: None  # type: ignore[method-assign]
-    machine.leases(ADDRESS, seconds)
+    machine.drop_address = lambda: None  # type: ignore[method-assign]
+    machine.lease_address(ADDRESS, seconds)
 
 
 def cut(world: World, checks: Checks, on: bool) -> None:
@@ -38,23 +38,23 @@ def cut(world: World, checks: Checks, on: bool) -> None:
     world.watch()
 
 
-def two_holders(world: World, _checks: Checks) -> None:
-    holds_on(world, "b")
+def violate_two_holders(world: World, _checks: Checks) -> None:
+    make_kernel_keep_address(world, "b")
     world.run(0.2)
 
 
-def two_after_parting(world: World, checks: Checks) -> None:
+def violate_two_after_parting(world: World, checks: Checks) -> None:
     cut(world, checks, True)
-    holds_on(world, "b")
+    make_kernel_keep_address(world, "b")
     world.run(0.2)
     assert not checks.violations, "they cannot hear each other"
     cut(world, checks, False)
     world.run(1)
 
 
-def two_unattended(world: World, checks: Checks) -> None:
-    """The dead agent's kernel forgets the lease; the other one could not see it when it claimed."""
-    holds_on(world, "a")
+def violate_two_unattended(world: World, checks: Checks) -> None:
+    """Make a dead agent's kernel keep the address beyond its lease, unseen by the claiming peer."""
+    make_kernel_keep_address(world, "a")
     machine = world.machines["a"]
     machine.leased_for_s = world.timing.lease_s
     world.isolated = True
@@ -65,53 +65,53 @@ def two_unattended(world: World, checks: Checks) -> None:
     world.run(1)
 
 
-def two_required(world: World, checks: Checks) -> None:
+def violate_two_required(world: World, checks: Checks) -> None:
     cut(world, checks, True)
-    holds_on(world, "b")
+    make_kernel_keep_address(world, "b")
     world.run(0.2)
 
 
-def two_arbitrated(world: World, checks: Checks) -> None:
-    """They are parted, and one does not do as it is told."""
-    checks.begun(part(world))
-    holds_on(world, "b")
-    world.run(invariants.two_arbitrated_s(world.timing) - 0.1)
+def violate_two_arbitrated(world: World, checks: Checks) -> None:
+    """Partition the gateways, and make one ignore the arbiter's reply."""
+    checks.on_fault_started(start_partition(world))
+    make_kernel_keep_address(world, "b")
+    world.run(invariants.max_split_brain_with_arbiter_s(world.timing) - 0.1)
     assert not checks.violations
     world.run(0.2)
 
 
-def one_arbitrated(world: World, checks: Checks) -> None:
-    """They are parted, and whoever may serve cannot."""
-    checks.begun(part(world))
+def violate_one_arbitrated(world: World, checks: Checks) -> None:
+    """Partition the gateways, and keep the one with the grant from serving."""
+    checks.on_fault_started(start_partition(world))
     for machine in world.machines.values():
         machine.refuses = True
-    world.run(invariants.one_arbitrated_s(world.timing, False) + 0.1)
+    world.run(invariants.max_arbitration_s(world.timing, False) + 0.1)
 
 
-def part(world: World) -> Fault:
+def start_partition(world: World) -> Fault:
     fault = Fault(0, "parting", lasts=1000)
     inject(world, fault)
     return fault
 
 
-def single_fault(world: World, checks: Checks) -> None:
+def violate_single_fault(world: World, checks: Checks) -> None:
     world.reset_measurements()
     world.watch()
     world.machines["b"].refuses = True
     world.power_off("a")
     world.run(4)
-    checks.single(Fault(0, "power_off", "a", lasts=4), "a")
+    checks.check_single_fault(Fault(0, "power_off", "a", lasts=4), "a")
 
 
-def moved_for_nothing(world: World, checks: Checks) -> None:
-    before = checks.moves()
+def violate_moved_for_nothing(world: World, checks: Checks) -> None:
+    before = checks.count_failovers()
     world.fail_over("a", HandoverReason.STOP)
     world.run(1)
-    checks.at_passive(Fault(0, "kill", "b"), "a", checks.moves() - before)
+    checks.check_passive_fault(Fault(0, "kill", "b"), "a", checks.count_failovers() - before)
 
 
-def served_again(world: World, checks: Checks) -> None:
-    """Nobody's kernel takes the address for a while, although nothing else is wrong any more."""
+def violate_served_again(world: World, checks: Checks) -> None:
+    """Make both kernels reject the address for a while after the last fault."""
     ended = world.now
     for machine in world.machines.values():
         machine.refuses = True
@@ -119,63 +119,63 @@ def served_again(world: World, checks: Checks) -> None:
     for machine in world.machines.values():
         machine.refuses = False
     world.run(3)
-    checks.whole()
+    checks.check_converged()
     assert not checks.violations
-    checks.served_again(ended)
+    checks.check_service_restored(ended)
 
 
-def one_holder(world: World, checks: Checks) -> None:
+def violate_one_holder(world: World, checks: Checks) -> None:
     world.kill("a")
     world.kill("b")
     world.run(5)
-    checks.whole()
+    checks.check_converged()
 
 
-def guests_served(world: World, checks: Checks) -> None:
+def violate_guests_served(world: World, checks: Checks) -> None:
     for name in world.lan_up:
         world.lan_up[name] = False
     world.run(10)
-    checks.guests_are_served(world.now - 8)
+    checks.check_guests_served(world.now - 8)
 
 
-def no_flapping(world: World, checks: Checks) -> None:
-    before = checks.moves()
+def violate_no_flapping(world: World, checks: Checks) -> None:
+    before = checks.count_failovers()
     world.fail_over("a")
     world.run(1)
-    checks.nothing_moved(before)
+    checks.check_no_failover(before)
 
 
-def term_twice(world: World, _checks: Checks) -> None:
-    """A decision core that has forgotten which counters it has used."""
+def violate_term_twice(world: World, _checks: Checks) -> None:
+    """Make a decision core forget which term counters it has used."""
     for counter in (7, 8, 7):
-        world._do(world.machines["b"], [events.Claim(Term(counter, "b" * 32), False)])
+        world._perform_effects(world.machines["b"], [events.Claim(Term(counter, "b" * 32), False)])
 
 
-def term_back(world: World, _checks: Checks) -> None:
+def violate_term_back(world: World, _checks: Checks) -> None:
     for counter in (9, 8):
-        world._do(world.machines["b"], [events.Claim(Term(counter, "b" * 32), False)])
+        world._perform_effects(world.machines["b"], [events.Claim(Term(counter, "b" * 32), False)])
 
 
-def acknowledged_lost(world: World, checks: Checks) -> None:
+def violate_acknowledged_lost(world: World, checks: Checks) -> None:
     for machine in world.machines.values():
         machine.database.rows.clear()
-    checks.whole()
+    checks.check_converged()
 
 
-def confirmed_missing(world: World, _checks: Checks) -> None:
+def violate_confirmed_missing(world: World, _checks: Checks) -> None:
     world.machines["b"].database.rows.clear()
     world.power_off("a")
     world.run(3)
 
 
-def not_converged(world: World, checks: Checks) -> None:
+def violate_not_converged(world: World, checks: Checks) -> None:
     world.kill("b")
     world.run(3)
-    checks.whole()
+    checks.check_converged()
 
 
-def services_twice(world: World, _checks: Checks) -> None:
-    """What followed the role goes on without its agent's sign of life."""
+def violate_services_twice(world: World, _checks: Checks) -> None:
+    """Keep the active-only services running after their agent has fallen silent."""
     followers = world.machines["a"].followers
     followers._watch = lambda: None  # type: ignore[method-assign]
     followers.end = lambda: None  # type: ignore[method-assign]
@@ -184,29 +184,29 @@ def services_twice(world: World, _checks: Checks) -> None:
     followers._switch(False)
 
 
-#: How each of them is broken. The two that compare runs have tests of their own, which see that other seeds differ.
+#: One function per invariant that violates it. The two invariants that compare runs have their own tests.
 BROKEN: tuple[Callable[[World, Checks], None], ...] = (
-    two_holders,
-    two_after_parting,
-    two_unattended,
-    two_required,
-    two_arbitrated,
-    one_arbitrated,
-    single_fault,
-    moved_for_nothing,
-    served_again,
-    one_holder,
-    guests_served,
-    no_flapping,
-    term_twice,
-    term_back,
-    acknowledged_lost,
-    confirmed_missing,
-    not_converged,
-    services_twice,
+    violate_two_holders,
+    violate_two_after_parting,
+    violate_two_unattended,
+    violate_two_required,
+    violate_two_arbitrated,
+    violate_one_arbitrated,
+    violate_single_fault,
+    violate_moved_for_nothing,
+    violate_served_again,
+    violate_one_holder,
+    violate_guests_served,
+    violate_no_flapping,
+    violate_term_twice,
+    violate_term_back,
+    violate_acknowledged_lost,
+    violate_confirmed_missing,
+    violate_not_converged,
+    violate_services_twice,
 )
 
-#: Those of a pair with an arbiter.
+#: The invariants that need an arbiter, and its mode.
 ARBITRATED = {
     "two_required": ArbiterUse.REQUIRED,
     "two_arbitrated": ArbiterUse.ASKED,
@@ -214,9 +214,9 @@ ARBITRATED = {
 }
 
 
-@pytest.mark.parametrize("break_it", BROKEN, ids=lambda one: one.__name__)
+@pytest.mark.parametrize("break_it", BROKEN, ids=lambda violate: violate.__name__)
 def test_each_invariant_detects_its_violation(break_it: Callable[[World, Checks], None]) -> None:
-    name = break_it.__name__
+    name = break_it.__name__.removeprefix("violate_")
     data = name in ("acknowledged_lost", "confirmed_missing")
     world = World(seed=1, data=data, services=name == "services_twice", replicates=data)
     if name in ARBITRATED:
@@ -240,7 +240,7 @@ def test_each_invariant_detects_its_violation(break_it: Callable[[World, Checks]
     ids=["booted together", "one booted later", "joined later"],
 )
 def test_split_brain_is_checked_again_once_both_gateways_are_back(faults: list[Fault]) -> None:
-    """Whether they can hear each other changes after the fault has ended, too."""
+    """Contact between the gateways can also change after the fault has ended."""
     world = World(seed=1, services=True)
     world.form()
     checks = Checks(world, world.now)
@@ -251,14 +251,14 @@ def test_split_brain_is_checked_again_once_both_gateways_are_back(faults: list[F
     assert not checks.violations, world.log
     passive = world.other(*world.serving())
     passive.followers.on, passive.followers._switch = True, lambda _on: None  # type: ignore[method-assign]
-    holds_on(world, passive.name, 3)
+    make_kernel_keep_address(world, passive.name, 3)
     world.run(4.2)
-    checks.whole()
+    checks.check_converged()
     assert {violation.name for violation in checks.violations} == {"two_holders", "services_twice"}
 
 
 def test_term_reused_by_one_gateway_is_a_violation() -> None:
-    """Not even by two that follow each other, where the disk has forgotten what it reserved."""
+    """Reuse also counts for two consecutive terms, if the disk has lost the reservation."""
     world = World(seed=1)
     world.form()
     checks = Checks(world, world.now)
@@ -279,40 +279,40 @@ def test_brief_split_brain_is_a_violation_where_none_is_allowed() -> None:
     checks = Checks(world, world.now)
     world.reset_measurements()
     world.watch()
-    holds_on(world, "b")
+    make_kernel_keep_address(world, "b")
     world.run(0.03)
-    vars(world.machines["b"]).pop("drops")
-    world.machines["b"].drops()
+    vars(world.machines["b"]).pop("drop_address")
+    world.machines["b"].drop_address()
     world.run(1)
     assert 0 < world.both < 0.04, world.log
     assert not checks.violations, world.log
-    checks.single(Fault(0, "pause", "a"), "a")
+    checks.check_single_fault(Fault(0, "pause", "a"), "a")
     assert not checks.violations, "two for a heartbeat"
-    checks.single(Fault(0, "pause", "b"), "a")
-    checks.single(Fault(0, "kill", "a"), "a")
+    checks.check_single_fault(Fault(0, "pause", "b"), "a")
+    checks.check_single_fault(Fault(0, "kill", "a"), "a")
     assert ["both answered for 0.0" in violation.text for violation in checks.violations] == [True, True], (
         checks.violations
     )
 
 
 def test_handover_after_contact_returns_is_not_judged_as_a_partition() -> None:
-    """They hand the role over then, and at some moment neither has the address."""
+    """During that handover neither gateway has the address for a moment."""
     world = ArbiterWorld(ArbiterUse.ASKED, seed=1)
     world.form()
     checks = Checks(world, world.now)
-    for fault in (part(world), part(world)):
-        checks.begun(fault)
+    for fault in (start_partition(world), start_partition(world)):
+        checks.on_fault_started(fault)
     world.run(1)
     KINDS["parting"].end(world, fault)
     for machine in world.machines.values():
         machine.refuses = True
-    world.run(invariants.one_arbitrated_s(world.timing, False) + 0.1)
+    world.run(invariants.max_arbitration_s(world.timing, False) + 0.1)
     assert not world.serving()
     assert "one_arbitrated" not in [violation.name for violation in checks.violations]
 
 
 def test_gap_during_a_failback_is_no_violation() -> None:
-    """Nobody has the address for some milliseconds then, and its writes are confirmed by both a little later."""
+    """A failback leaves the address unheld for milliseconds, and commits turn synchronous a little later."""
     world = World(seed=1, data=True, services=True, replicates=True)
     world.preferred = "b"
     world.form()
@@ -320,18 +320,18 @@ def test_gap_during_a_failback_is_no_violation() -> None:
     looked = 0
     for _ in range(int(60 / 0.01)):
         world.run(0.01)
-        if not checks.returning():
-            checks.whole()
+        if not checks.is_failing_back():
+            checks.check_converged()
             looked += 1
     assert active(world) == ["b"], world.log
-    assert checks.returns() == 1, world.log
+    assert checks.count_failbacks() == 1, world.log
     assert looked > 5000, world.log
     assert not checks.violations, world.log
 
 
 @pytest.mark.parametrize("lasts", [0.1, 1, 12])
 def test_power_loss_after_a_stall_has_a_longer_bound(lasts: float) -> None:
-    """The machine stood still for 3 s; its silence proves nothing then before a lease is over."""
+    """After a stall of 3 s, the peer waits a whole lease before it trusts the silence."""
     faults = (Fault(2, "pause", "a", lasts=3), Fault(60, "power_off", "b", lasts=lasts))
     site = bounds.Site(Timing(), data=True)
     usual, later = (may_cost(faults[1], site, stalled=stalled) for stalled in (False, True))
@@ -340,7 +340,7 @@ def test_power_loss_after_a_stall_has_a_longer_bound(lasts: float) -> None:
     assert later.none_s > bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s - 1e-9
     assert later.none_s > usual.none_s
     assert later.two_s == usual.two_s == 0
-    for who in "ab":  # whichever is active then
+    for who in "ab":  # the fault hits whichever gateway is active then
         case = Case(1, 2.0, data=False, services=False, faults=(faults[0], replace(faults[1], who=who)))
         assert not run(case).violations
 
@@ -358,30 +358,34 @@ def test_split_brain_is_timed_from_the_end_of_the_partition(fault: Fault, monkey
 def test_every_documented_fault_is_checked_against_its_bound() -> None:
     of_more = {bounds.Fault.SILENCED, bounds.Fault.HEALED, bounds.Fault.POWER_BLINK, bounds.Fault.POWER_OFF_AFTER_STALL}
     assert set(bounds.Fault) - {*STATED.values(), *of_more} == {
-        bounds.Fault.POWER_OFF_DIRECT,  # a message that was under way makes it a power-off
-        bounds.Fault.AGENT_DEAD,  # it is started again here, and that may be in the wrong moment
-        bounds.Fault.BOOT_ALONE,  # every gateway that is gone comes back here
-        bounds.Fault.RESTART,  # the new agent may be late here
-        bounds.Fault.RETURN,  # no gateway is preferred here
-        bounds.Fault.TAKE_OVER,  # no operator is wrong here
+        bounds.Fault.POWER_OFF_DIRECT,  # a message still in transit makes this an ordinary power loss
+        bounds.Fault.AGENT_DEAD,  # the simulator restarts the agent, possibly at the worst moment
+        bounds.Fault.BOOT_ALONE,  # the simulator always restarts a gateway that is off
+        bounds.Fault.RESTART,  # the simulator may start the new agent late
+        bounds.Fault.RETURN,  # these runs have no preferred gateway
+        bounds.Fault.TAKE_OVER,  # the simulated operator makes no mistakes
     }
     assert STATED.keys() == KINDS.keys() - NEEDS_ARBITER, "and each kind of fault has a bound"
 
 
 def test_every_invariant_has_a_failing_example() -> None:
-    assert {broken.__name__ for broken in BROKEN} | {"raised", "wall_clock", "reproducible"} == set(NAMES)
+    assert {broken.__name__.removeprefix("violate_") for broken in BROKEN} | {
+        "raised",
+        "wall_clock",
+        "reproducible",
+    } == set(NAMES)
 
 
 def test_exception_in_the_core_is_a_violation_and_shrinks(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Many hours go on, and name the seed."""
+    """A long run must continue after the exception, and report the seed."""
     hand_over = Active.begin_handover
 
-    def raises(active: Active, motive: HandoverReason) -> None:
+    def raise_error(active: Active, motive: HandoverReason) -> None:
         if motive is HandoverReason.REQUEST:
             raise KeyError("a defect of the core")
         hand_over(active, motive)
 
-    monkeypatch.setattr(Active, "begin_handover", raises)
+    monkeypatch.setattr(Active, "begin_handover", raise_error)
     faults = (Fault(1, "cut", lasts=1, which="sync"), Fault(30, "fail_over"), Fault(31, "kill", lasts=1))
     shrunk = shrink(Case(1, 1.0, faults=faults))
     assert shrunk is not None
@@ -393,24 +397,24 @@ def test_exception_in_the_core_is_a_violation_and_shrinks(monkeypatch: pytest.Mo
 
 
 def test_dependence_on_the_wall_clock_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A gateway that tells its wall clock's time sends other bytes when that clock is put elsewhere."""
+    """A gateway that sends its wall-clock time sends different bytes when that clock is stepped."""
     case = Case(1, 0.2, data=False, services=False, faults=(Fault(1.0, "wall_step", "a", how=3600.0),))
     assert run(case, 0.0).digest == run(case, 1.0).digest
-    decided = World.performed
+    decided = World.record_effects
 
-    def by_the_wall(world: World, machine: object, effects: list[events.Effect]) -> None:
+    def send_wall_clock_time(world: World, machine: object, effects: list[events.Effect]) -> None:
         world.digest.update(str(machine.clocks.wall_offset_s).encode())  # type: ignore[attr-defined]
         decided(world, machine, effects)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(World, "performed", by_the_wall)
+    monkeypatch.setattr(World, "record_effects", send_wall_clock_time)
     assert run(case, 0.0).digest != run(case, 1.0).digest
-    assert not judged(case).violations, "few seeds are run twice"
+    assert not run_and_check_determinism(case).violations, "few seeds are run twice"
     case = replace(case, seed=COMPARED_EVERY)
-    assert [violation.name for violation in judged(case).violations] == ["wall_clock"]
+    assert [violation.name for violation in run_and_check_determinism(case).violations] == ["wall_clock"]
 
 
 def test_unseeded_randomness_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     drawn = World.draw
     monkeypatch.setattr(World, "draw", lambda world: drawn(world)[:4] + os.urandom(4))
     case = Case(COMPARED_EVERY, 0.1, data=False, services=False, faults=())
-    assert [violation.name for violation in judged(case).violations] == ["reproducible"]
+    assert [violation.name for violation in run_and_check_determinism(case).violations] == ["reproducible"]

@@ -1,4 +1,4 @@
-"""Faults that do not end by themselves: as long as one gateway is well, guests are served, and nobody needs to act."""
+"""Permanent faults: guests are served without an operator as long as one gateway is healthy."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from flask_hsmx_cluster.core.decision.model import NEVER, Timing
 from tests.support.repeats import thorough_after
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
-from .test_restart_and_preference import formed
+from .test_restart_and_preference import form_cluster
 from .world import World, active
 
-#: What can stay broken on one gateway while the other one is well.
+#: The faults that can be permanent on one gateway while its peer is healthy.
 LASTING = [
     "lan_dead",
     "native_vlan_dead",
@@ -32,11 +32,11 @@ LASTING = [
     "kernel_refuses",
     "own_address_lost",
 ]
-#: A network whose carrier stays up and that reaches nobody moves the role within this time, s.
+#: A dead network with a carrier causes a failover within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
-#: By then each gateway knows who else is heard on its port, s.
+#: Time for each gateway to learn its neighbours, s.
 ACQUAINTED_S = LEARNING_PERIOD_S + 5
-#: What strikes the other gateway for good, too, or is an operator's own decision.
+#: The faults that also affect the peer permanently, or that an operator chooses.
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
@@ -47,8 +47,8 @@ def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
     services = dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)
     lasts = dice.choice(LASTING)
-    world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # who is heard elsewhere may not be known yet
-    world.lan.trunk()
+    world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # the neighbours may not have been learned yet
+    world.lan.enable_trunk()
     world.form()
     world.run(dice.uniform(1, 30))
     missing = {*LEFT_OUT, *NEEDS_ARBITER, *(() if data else NEEDS_DATA), *(() if services else NEEDS_SERVICES)}
@@ -61,7 +61,7 @@ def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
         end = max(end, fault.at + fault.lasts)
     stays = Fault(dice.uniform(0, 14), lasts, dice.choice("ab"), NEVER)
     world.at(stays.at, KINDS[stays.kind].begin, world, stays)
-    # After two moves for health the next one waits for twice as long.
+    # After two health failovers, the damping delay is doubled.
     world.run(max(end, stays.at) + settle_s(world.timing, data) + 2 * MIN_FAILOVER_INTERVAL_S)
     assert world.serving(), f"{stays}: {world.log[-20:]}"
 
@@ -72,7 +72,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover(restarted: bool) -> 
     world = World(1)
     world.start("a", claim=True)
     world.run(20)
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.start("b")
     for port in ("sync0", "backup0"):
         world.set_carrier("a", port, True)
@@ -88,7 +88,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover(restarted: bool) -> 
 
 @pytest.mark.parametrize("met_s", [0.4, 5])
 def test_passive_gateway_in_another_vlan_causes_no_failover_soon_after_pairing(met_s: float) -> None:
-    """Hardly anybody was learned beside it."""
+    """The gateways have had little time to learn their neighbours."""
     world = World(1)
     world.start("a", claim=True)
     world.run(60)
@@ -96,18 +96,18 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_soon_after_pairing(m
     for port in ("sync0", "backup0"):
         world.set_carrier("a", port, True)
     world.run(met_s)
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.run(300)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 1, world.log
 
 
-def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
-    """It hears others, and not the other gateway; but nobody whom it had heard before."""
+def test_active_gateway_in_another_vlan_fails_over() -> None:
+    """The active gateway hears other hosts, but neither its peer nor any known neighbour."""
     world = World(1)
     world.form()
     world.run(ACQUAINTED_S)
-    world.lan.leave(world.machines["a"])
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.run(DEAD_LAN_S)
     assert active(world) == ["b"], world.log
     assert world.serving() == ["b"], world.log
@@ -126,7 +126,8 @@ def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
     assert active(world) == ["a"], world.log
     assert world.serving() == ["a"], world.log
     world.run(100)
-    world.lan.leave(world.machines["a"])  # whom it hears there it has heard before, but never beside the other gateway
+    # This gateway has heard those hosts before, but never together with its peer.
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.run(DEAD_LAN_S)
     assert active(world) == ["b"], world.log
     assert world.serving() == ["b"], world.log
@@ -134,9 +135,9 @@ def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
 
 @pytest.mark.parametrize("off", [False, True])
 def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_new(off: bool) -> None:
-    """Nobody is left whom the active one had heard beside it.
+    """All neighbours that the active gateway had learned have left.
 
-    :param off: it is switched off meanwhile, and comes back there.
+    :param off: the passive gateway is off meanwhile, and boots in the other VLAN.
     """
     world = World(1)
     world.form()
@@ -144,7 +145,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_
     if off:
         world.power_off("b")
     else:
-        world.lan.leave(world.machines["b"])
+        world.lan.move_to_other_vlan(world.machines["b"])
     world.run(70)
     world.strangers = False
     world.run(12)
@@ -153,7 +154,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_
     world.strangers = True
     world.run(5)
     if off:
-        world.lan.leave(world.machines["b"])
+        world.lan.move_to_other_vlan(world.machines["b"])
         world.power_on("b")
     world.run(300)
     assert active(world) == ["a"], world.log
@@ -162,7 +163,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_
 
 @pytest.mark.parametrize("frozen", [False, True])
 def test_host_heard_during_the_vlan_change_is_not_learned(frozen: bool) -> None:
-    """What waited for the agent is read in any order."""
+    """The agent may read queued frames in any order."""
     for phase in range(6):
         world = World(phase)
         world.form()
@@ -170,7 +171,7 @@ def test_host_heard_during_the_vlan_change_is_not_learned(frozen: bool) -> None:
         if frozen:
             world.freeze("a")
             world.run(0.05)
-        world.lan.leave(world.machines["a"])
+        world.lan.move_to_other_vlan(world.machines["a"])
         if frozen:
             world.run(0.1)
             world.thaw("a")
@@ -178,8 +179,8 @@ def test_host_heard_during_the_vlan_change_is_not_learned(frozen: bool) -> None:
         assert active(world) == ["b"], f"{phase}: {world.log}"
 
 
-def test_an_operator_moves_the_role_out_of_another_vlan() -> None:
-    """The role has just moved for health: it does not again by itself, yet."""
+def test_manual_failover_works_from_a_gateway_in_another_vlan() -> None:
+    """A recent health failover delays the next automatic one."""
     world = World(1)
     world.form()
     world.run(ACQUAINTED_S)
@@ -188,7 +189,7 @@ def test_an_operator_moves_the_role_out_of_another_vlan() -> None:
     world.set_carrier("a", "lan0", True)
     world.run(MIN_FAILOVER_INTERVAL_S - 15)
     assert active(world) == ["b"], world.log
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.run(10)
     assert active(world) == ["b"], world.log
     world.fail_over("b")
@@ -198,10 +199,10 @@ def test_an_operator_moves_the_role_out_of_another_vlan() -> None:
 
 
 def test_active_gateway_that_starts_in_another_vlan_fails_its_reference_check() -> None:
-    """The two have never met on the guests' network, and each hears others there."""
+    """The gateways have never heard each other on the guests' network, and each hears other hosts."""
     world = World(1)
     world.references = True
-    world.lan.leave(world.machines["a"])
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.form()
     world.run(30)
     assert active(world) == ["b"], world.log
@@ -212,7 +213,7 @@ def test_active_gateway_that_starts_in_another_vlan_fails_its_reference_check() 
 
 @pytest.mark.parametrize("both_s", [5, 20, 40])
 def test_failover_is_retried_after_the_network_was_dead_for_both(both_s: float) -> None:
-    """The role has moved in vain. Then the port of the gateway that gave it away works again, the other one's not."""
+    """The first failover does not help. Then only the formerly active gateway's port recovers."""
     world = World(1)
     world.form()
     world.lan_up.update(a=False, b=False)
@@ -255,8 +256,8 @@ def test_a_preferred_gateway_does_not_get_the_role_back_on_a_dead_port() -> None
 
 @pytest.mark.parametrize("lives_s", [0.7, 1.5])
 def test_agent_that_dies_after_a_restart_gets_no_restart_grace(lives_s: float) -> None:
-    world = formed()
-    assert world.ask_restart("a", 60)
+    world = form_cluster()
+    assert world.request_restart("a", 60)
     world.run(0.5)
     world.start("a", machine_boot=False)
     world.run(lives_s)

@@ -8,33 +8,33 @@ from flask_hsmx_cluster.core.decision import bounds, events
 from flask_hsmx_cluster.core.decision.graceful_restart import MAX_RESTART_S
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
 
-from .kernel import latest_s
-from .test_arbiter import formed
+from .kernel import max_expiry_delay_s
+from .test_arbiter import form_cluster
 from .test_asking import max_per_second
 from .world import World
 
-#: The lease of the settings, and that of a restart from which the agent does not come back, s.
+#: The configured lease, and the extended lease of a restart that never completes, s.
 LEASES = [(2, 0), (14, 0), (30, 0), (2, 15), (2, 30), (2, 60)]
 
 
-def agent_ends(world: World, restart_s: int = 0, share: float = 1.0) -> float:
+def end_active_agent(world: World, restart_s: int = 0, share: float = 1.0) -> float:
     """End the active agent, and return in how many seconds its address goes.
 
     :param share: of the kernel's longest delay.
     """
     machine = world.machines["a"]
     if restart_s:
-        machine.tell(events.RestartRequested(restart_s))
+        machine.send_event(events.RestartRequested(restart_s))
         world.run(0.1)
         assert machine.leased_for_s == restart_s
     world.kill("a")
-    machine.expires_late(share * latest_s(machine.leased_for_s))
+    machine.delay_lease_expiry(share * max_expiry_delay_s(machine.leased_for_s))
     return machine.lease_until - world.now
 
 
-def test_the_stated_bound_covers_every_lease_on_every_kernel() -> None:
+def test_documented_expiry_delay_covers_every_lease_on_every_kernel() -> None:
     for lease_s in range(2, MAX_RESTART_S + 1):
-        assert lease_s + latest_s(lease_s) <= bounds.addresses_gone_after_s(Timing(lease_s=lease_s))
+        assert lease_s + max_expiry_delay_s(lease_s) <= bounds.addresses_gone_after_s(Timing(lease_s=lease_s))
 
 
 @pytest.mark.parametrize("share", [0.73, 0.85, 1.0])
@@ -43,7 +43,7 @@ def test_late_lease_expiry_is_detected_at_once_with_few_probes(lease_s: int, res
     world = World(1, Timing(lease_s=lease_s))
     world.form()
     world.reset_measurements()
-    world.run(agent_ends(world, restart_s, share) + 1)
+    world.run(end_active_agent(world, restart_s, share) + 1)
     assert world.serving() == ["b"], world.log
     assert world.both == 0, world.log
     assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
@@ -53,16 +53,16 @@ def test_late_lease_expiry_is_detected_at_once_with_few_probes(lease_s: int, res
 @pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)
 def test_required_arbiter_prevents_split_brain_despite_a_late_expiry(lease_s: int, restart_s: int) -> None:
     """The active gateway is cut off from everything. Its last renewal comes just before its proof is too old."""
-    world = formed(ArbiterUse.REQUIRED, timing=Timing(lease_s=lease_s))
+    world = form_cluster(ArbiterUse.REQUIRED, timing=Timing(lease_s=lease_s))
     machine = world.machines["a"]
     timing = world.timing
     if restart_s:
-        agent_ends(world, restart_s)
+        end_active_agent(world, restart_s)
     world.reaches["a"] = False
     world.isolate(carriers=False)
     if machine.core is not None:
         world.run(machine.core.arbiter.echoed_at + timing.proof_s - 0.001 - world.now)
         machine.perform([events.Renew()])
-    world.run(agent_ends(world) + 2)
+    world.run(end_active_agent(world) + 2)
     assert world.serving() == ["b"], world.log
     assert world.both == 0, world.log

@@ -1,4 +1,4 @@
-"""One gateway has just started and listens, and the other one has listened."""
+"""Takeovers while the peer is still in its start-up delay."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from .world import World, active
 
 
 def test_takeover_does_not_wait_for_a_quickly_rebooted_peer(world: World) -> None:
-    """A container starts again within a long heartbeat: it listens and has nothing, and the other one has listened."""
+    """A container reboots within one slow heartbeat. It holds no address, and is in its start-up delay."""
     world.power_off("a", switched=True)
     world.run(0.05)
     world.power_on("a")
@@ -22,10 +22,10 @@ def test_takeover_does_not_wait_for_a_quickly_rebooted_peer(world: World) -> Non
 def test_takeover_waits_for_a_starting_peer_whose_kernel_still_answers(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its agent was started again without a term to go on with, and its kernel does not let go."""
+    """The peer's agent restarted without a term to resume, but its kernel still holds the address."""
     machine = world.machines["a"]
     machine.term_memory.forget()
-    monkeypatch.setattr(machine, "drops", lambda: None)
+    monkeypatch.setattr(machine, "drop_address", lambda: None)
     world.kill("a")
     world.run(0.02)
     machine.start_agent()
@@ -39,7 +39,7 @@ def test_takeover_waits_for_a_starting_peer_whose_kernel_still_answers(
 
 @pytest.mark.parametrize("later_s", [0.3, 1.0, 2.4])
 def test_wait_for_a_starting_peer_ends_with_its_startup_delay(later_s: float) -> None:
-    """Nothing was seen on a quiet network that would make silence a proof: it was waited for."""
+    """On a quiet network silence proves nothing, so the gateway waits for the starting peer."""
     world = World(seed=3, strangers=False)
     world.form()
     for name in "ab":

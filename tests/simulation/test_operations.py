@@ -1,4 +1,4 @@
-"""What operators and their networks do to a healthy pair: maintenance, reference addresses, starved agents, healing."""
+"""Maintenance, reference addresses, starved agents, and the resolution of a split-brain."""
 
 from __future__ import annotations
 
@@ -23,22 +23,22 @@ def world() -> World:
     return world
 
 
-def unreached(world: World, *names: str) -> None:
-    """Let no reference address answer these gateways; their agents ask again and again."""
+def block_references(world: World, *names: str) -> None:
+    """Make the reference addresses unreachable for these gateways."""
     for name in names:
-        world._tell(world.machines[name], events.HealthReport(REFERENCE, True))
-    world.at(0.5, unreached, world, *names)
+        world._send_event(world.machines[name], events.HealthReport(REFERENCE, True))
+    world.at(0.5, block_references, world, *names)
 
 
 # Maintenance ----------------------------------------------------------------------------------------------------
 
 
-def test_maintenance_of_the_active_begins_with_a_hand_over_that_the_other_one_confirms(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
+def test_maintenance_of_the_active_gateway_begins_with_a_confirmed_handover(world: World) -> None:
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(0.3)
     assert active(world) == ["b"]
     assert world.machines["a"].handovers[-1].ok
-    world._tell(world.machines["a"], events.MaintenanceSet(True))
+    world._send_event(world.machines["a"], events.MaintenanceSet(True))
     world.run(1)
     assert active(world) == ["b"], world.log
     assert world.both == 0, world.log
@@ -50,19 +50,19 @@ def test_maintenance_does_not_begin_if_the_handover_fails(world: World, why: str
     if why == "no cable":
         world.set_carrier("b", "lan0", False)
     elif why == "maintenance":
-        world._tell(world.machines["b"], events.MaintenanceSet(True))
+        world._send_event(world.machines["b"], events.MaintenanceSet(True))
     else:
         world.power_off("b")
     world.run(2)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(1)
     assert not world.machines["a"].handovers[-1].ok, world.log
     assert active(world) == ["a"], world.log
     assert world.none_longest == 0, world.log
 
 
-def test_a_gateway_in_maintenance_takes_over_only_when_there_is_nobody_else(world: World) -> None:
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+def test_gateway_in_maintenance_takes_over_only_if_its_peer_is_gone(world: World) -> None:
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.5)
     world.power_off("a")
     world.run(GATE_LEASES * world.timing.lease_s - 0.5)
@@ -90,15 +90,15 @@ def test_a_gateway_that_reaches_no_reference_hands_over_to_one_that_does() -> No
 
 def test_no_failover_if_neither_gateway_reaches_a_reference(world: World) -> None:
     """The upstream router is down: the fault is not the gateway's."""
-    unreached(world, "b", "a")
+    block_references(world, "b", "a")
     world.run(20)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 1, world.log
 
 
-def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) -> None:
-    """Its silence may be its own; but a router that died with the active must not keep it away for ever (``gates``)."""
-    unreached(world, "b")
+def test_passive_gateway_that_reaches_no_reference_address_delays_its_takeover(world: World) -> None:
+    """The gateway itself may be cut off, but a dead router must not block it forever (``gates``)."""
+    block_references(world, "b")
     world.run(0.5)
     world.power_off("a")
     world.run(1)
@@ -122,7 +122,7 @@ def test_starved_passive_gateway_does_not_take_over(world: World, seconds: float
 
 
 @pytest.mark.parametrize("seconds", [0.4, 1.2, 1.9])
-def test_a_starved_active_keeps_a_lease_that_is_still_valid(world: World, seconds: float) -> None:
+def test_stalled_active_gateway_keeps_a_lease_that_is_still_valid(world: World, seconds: float) -> None:
     core = world.machines["a"].core
     assert core is not None
     renewed_at = core.renewed_at
@@ -150,7 +150,7 @@ def test_split_brain_is_won_by_the_gateway_that_served_guests(served: str) -> No
     world.run(8)
     assert active(world) == ["a", "b"], "the stated limit: every wire between them is cut"
     for _ in range(4):
-        world._tell(world.machines[served], events.OtherHostSeen("lan0", b"\2\0\0\0\0\7"))
+        world._send_event(world.machines[served], events.OtherHostSeen("lan0", b"\2\0\0\0\0\7"))
         world.run(0.5)
     world.isolated = False
     world.cut = set()

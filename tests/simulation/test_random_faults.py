@@ -1,4 +1,4 @@
-"""Random faults, one after the other and overlapping: never two for long, and one again when all is healed."""
+"""Random overlapping faults cause no long split-brain, and end with one active gateway."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from tests.support.repeats import thorough_after
 
 from .world import World, active
 
-#: Longest time on two gateways that a fault short of total isolation may cause, s.
+#: Longest split-brain that a fault other than total isolation may cause, s.
 MAX_BOTH_S = 0.05
 
 
-def break_something(world: World) -> None:
+def inject_random_fault(world: World) -> None:
     name = world.dice.choice("ab")
     machine = world.machines[name]
     match world.dice.randrange(9):
@@ -41,10 +41,10 @@ def break_something(world: World) -> None:
             world.set_carrier(name, "lan0", not machine.carrier["lan0"])
         case _:
             if machine.core is not None and not machine.frozen:
-                world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+                world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
 
 
-def heal(world: World) -> None:
+def repair_all_faults(world: World) -> None:
     world.cut.clear()
     world.loss = 0.0
     for name, machine in world.machines.items():
@@ -63,10 +63,10 @@ def test_random_faults_end_with_one_active_gateway(seed: int) -> None:
     world.form()
     world.loss = world.dice.choice([0.0, 0.0, 0.05])
     for _ in range(12):
-        break_something(world)
+        inject_random_fault(world)
         world.run(world.dice.choice([0.03, 0.3, 1.0, 3.0]))
         assert world.both <= MAX_BOTH_S, "\n".join(world.log[-30:])
-    heal(world)
+    repair_all_faults(world)
     world.run(12)
     assert len(active(world)) == 1, "\n".join(world.log[-30:])
     assert world.serving() == active(world), "\n".join(world.log[-30:])

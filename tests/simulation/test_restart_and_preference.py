@@ -1,4 +1,4 @@
-"""An agent that is restarted on purpose keeps its addresses; a preferred gateway gets the role back, in its time."""
+"""Graceful restarts keep the addresses, and a preferred gateway gets the role back after its delay."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from .machine import Machine
 from .world import ALL_PATHS, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 
-#: What a new process is given here, s: as little as can be, for quick tests.
+#: The restart timeout in these tests, s. It is the minimum, to keep them fast.
 RESTART_S = float(MIN_RESTART_S)
 
 
-class Restarting(World):
+class RestartableWorld(World):
     """A world whose agents can be restarted."""
 
     def core(self, name: str) -> Core:
@@ -25,9 +25,9 @@ class Restarting(World):
         assert core is not None
         return core
 
-    def ask_restart(self, name: str, within_s: float = RESTART_S) -> bool:
-        """Ask for a restart; True if the agent has gone."""
-        self._tell(self.machines[name], events.RestartRequested(within_s))
+    def request_restart(self, name: str, within_s: float = RESTART_S) -> bool:
+        """Request a restart, and return whether the agent has exited."""
+        self._send_event(self.machines[name], events.RestartRequested(within_s))
         for _ in range(1000):
             if self.machines[name].runtime is None:
                 return True
@@ -35,16 +35,16 @@ class Restarting(World):
         return False
 
     def restart(self, name: str, takes_s: float, within_s: float = RESTART_S) -> None:
-        assert self.ask_restart(name, within_s), self.log
+        assert self.request_restart(name, within_s), self.log
         self.run(takes_s)
         self.start(name, machine_boot=False)
 
-    def kinds(self, name: str) -> list[str]:
+    def list_event_kinds(self, name: str) -> list[str]:
         return [note.kind for note in self.machines[name].notes]
 
 
-def formed(seed: int = 1, **arguments: bool) -> Restarting:
-    world = Restarting(seed, **arguments)  # type: ignore[arg-type]
+def form_cluster(seed: int = 1, **arguments: bool) -> RestartableWorld:
+    world = RestartableWorld(seed, **arguments)  # type: ignore[arg-type]
     world.form()
     world.reset_measurements()
     for machine in world.machines.values():
@@ -55,7 +55,7 @@ def formed(seed: int = 1, **arguments: bool) -> Restarting:
 @pytest.mark.parametrize("takes_s", [0.3, 2.5, 4.5])
 @pytest.mark.parametrize("strangers", [True, False])
 def test_restart_of_the_active_agent_causes_no_failover(takes_s: float, strangers: bool) -> None:
-    world = formed(strangers=strangers)
+    world = form_cluster(strangers=strangers)
     term = world.core("a").term
     world.restart("a", takes_s)
     world.run(3)
@@ -63,34 +63,34 @@ def test_restart_of_the_active_agent_causes_no_failover(takes_s: float, stranger
     assert world.core("a").term == term, world.log
     assert world.none_longest == 0
     assert world.both == 0
-    assert "peer_restarts" in world.kinds("b"), "it waits, and knows for what"
-    assert "hold" not in world.kinds("b"), "it waits, and knows for what"
+    assert "peer_restarts" in world.list_event_kinds("b"), "it waits, and knows for what"
+    assert "hold" not in world.list_event_kinds("b"), "it waits, and knows for what"
 
 
 @pytest.mark.parametrize("later_s", [0.0, 0.1, 0.2, 0.3, 0.4])
 def test_restart_is_aborted_if_the_kernel_rejects_the_extended_lease(later_s: float) -> None:
-    """A usual renewal that succeeds just afterwards is not taken for it: the agent would be gone for longer."""
-    world = formed()
+    """An ordinary renewal just afterwards must not be mistaken for the extended lease."""
+    world = form_cluster()
     world.run(later_s)
     a = world.machines["a"]
     a.refuses = True
-    world._tell(a, events.RestartRequested(RESTART_S))
+    world._send_event(a, events.RestartRequested(RESTART_S))
     world.run(0.05)
     a.refuses = False
     world.run(4)
     assert a.runtime is not None, world.log
     assert active(world) == ["a"], world.log
     assert world.none_longest == 0, world.log
-    assert "peer_restarts" not in world.kinds("b")
+    assert "peer_restarts" not in world.list_event_kinds("b")
 
 
 @pytest.mark.parametrize("isolated", [False, True])
 def test_peer_takes_over_exactly_when_the_restart_times_out(isolated: bool) -> None:
-    """Also where the passive cannot see whether the address is still answered."""
-    world = formed()
+    """This also holds if the passive gateway cannot probe the address."""
+    world = form_cluster()
     world.isolated = isolated
     world.run(1)
-    assert world.ask_restart("a")
+    assert world.request_restart("a")
     left = world.now
     world.run(RESTART_S - 0.1)
     assert active(world) == [], world.log
@@ -110,7 +110,7 @@ def test_peer_takes_over_exactly_when_the_restart_times_out(isolated: bool) -> N
 @pytest.mark.parametrize("late_s", [-0.05, -0.01, 0.0, 0.02, 0.1, 0.3, 0.6, 0.8])
 @pytest.mark.parametrize("seed", range(3))
 def test_agent_returning_at_the_restart_timeout_causes_no_split_brain(seed: int, late_s: float) -> None:
-    world = formed(seed)
+    world = form_cluster(seed)
     world.restart("a", RESTART_S + late_s)
     world.run(5)
     assert len(active(world)) == 1, world.log
@@ -119,8 +119,8 @@ def test_agent_returning_at_the_restart_timeout_causes_no_split_brain(seed: int,
 
 
 def test_power_off_during_a_restart_causes_a_prompt_takeover() -> None:
-    world = formed()
-    assert world.ask_restart("a")
+    world = form_cluster()
+    assert world.request_restart("a")
     world.run(1)
     world.power_off("a")
     off = world.now
@@ -132,9 +132,9 @@ def test_power_off_during_a_restart_causes_a_prompt_takeover() -> None:
 
 @pytest.mark.parametrize("fault", ["cables", "lan"])
 def test_single_fault_during_a_restart_causes_no_takeover(fault: str) -> None:
-    """No heartbeat can contradict it, so neither dead cables nor a silent LAN is believed alone."""
-    world = formed()
-    assert world.ask_restart("a")
+    """A restarting agent sends no heartbeats, so dead cables or a silent LAN alone prove nothing."""
+    world = form_cluster()
+    assert world.request_restart("a")
     if fault == "cables":
         for port in ("sync0", "backup0"):
             world.set_carrier("b", port, False)
@@ -150,11 +150,11 @@ def test_single_fault_during_a_restart_causes_no_takeover(fault: str) -> None:
     assert world.none_longest == 0, world.log
 
 
-def test_a_restart_is_refused_where_the_other_gateway_does_not_confirm() -> None:
-    """An older version does not know of restarts: nothing changes."""
-    world = formed()
+def test_restart_is_refused_if_the_peer_does_not_confirm() -> None:
+    """A peer with an older version does not support graceful restarts."""
+    world = form_cluster()
     world.machines["b"].frozen = True
-    world._tell(world.machines["a"], events.RestartRequested(RESTART_S))
+    world._send_event(world.machines["a"], events.RestartRequested(RESTART_S))
     world.run(1)
     assert not world.machines["a"].handovers[-1].ok, world.log
     assert active(world) == ["a"], world.log
@@ -169,7 +169,7 @@ def test_a_restart_is_refused_where_the_other_gateway_does_not_confirm() -> None
 
 
 def test_agent_without_a_peer_restarts_without_asking() -> None:
-    world = formed()
+    world = form_cluster()
     world.power_off("b")
     world.run(3)
     world.restart("a", world.timing.lease_s - 0.2)
@@ -179,7 +179,7 @@ def test_agent_without_a_peer_restarts_without_asking() -> None:
 
 
 def test_only_gateway_of_a_cluster_gets_the_full_restart_time() -> None:
-    world = Restarting(1)
+    world = RestartableWorld(1)
     world.machines["b"].member = world.machines["a"].member = False
     world.start("a", claim=True)
     world.run(3)
@@ -195,12 +195,12 @@ def test_only_gateway_of_a_cluster_gets_the_full_restart_time() -> None:
 @pytest.mark.parametrize("heard_again_s", [0.5, 3.0, 5.0])
 @pytest.mark.parametrize("silent_s", [0.3, 1.0, 3.0, 4.0])
 def test_unconfirmed_restart_gets_only_an_ordinary_lease(silent_s: float, heard_again_s: float) -> None:
-    """The other gateway lives, unheard, and sees the address answer: it may take over after two leases."""
-    world = formed()
+    """The peer is alive but unheard, and may take over after two leases."""
+    world = form_cluster()
     world.cut = ALL_PATHS
     world.run(silent_s)
     left = world.now
-    assert world.ask_restart("a"), world.log
+    assert world.request_restart("a"), world.log
     world.run(heard_again_s)
     world.cut = set()
     world.run(12)
@@ -215,15 +215,15 @@ def test_unconfirmed_restart_gets_only_an_ordinary_lease(silent_s: float, heard_
 
 @pytest.mark.parametrize("seed", range(4))
 def test_restart_survives_the_loss_of_all_shutdown_notices(seed: int) -> None:
-    """Then the offer that was confirmed says how long the address may answer without a heartbeat."""
-    world = formed(seed)
+    """The confirmed offer already tells the peer how long heartbeats may be missing."""
+    world = form_cluster(seed)
 
     def cut(_machine: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Send) and effect.kind is MessageType.BYE:
             world.cut = ALL_PATHS
 
     world.observers.append(cut)
-    assert world.ask_restart("a")
+    assert world.request_restart("a")
     assert world.cut
     world.observers.remove(cut)
     world.cut = set()
@@ -238,7 +238,7 @@ def test_restart_survives_the_loss_of_all_shutdown_notices(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_restart_succeeds_under_packet_loss(seed: int) -> None:
-    world = formed(seed)
+    world = form_cluster(seed)
     world.loss = 0.2
     world.restart("a", 4.0)
     world.run(6)
@@ -250,9 +250,9 @@ def test_restart_succeeds_under_packet_loss(seed: int) -> None:
 
 
 def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
-    world = formed()
+    world = form_cluster()
     world.restart("a", 1.0)
-    world.run(0.02)  # heard by the other one, and not yet active again
+    world.run(0.02)  # A is heard by its peer, but is not active again yet
     assert active(world) == []
     world.kill("a")
     world.run(2.5)
@@ -267,7 +267,7 @@ def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
 
 
 def test_agent_killed_after_a_restart_is_replaced_within_an_ordinary_lease() -> None:
-    world = formed()
+    world = form_cluster()
     world.restart("a", 3.0)
     world.run(3)
     world.kill("a")
@@ -278,41 +278,41 @@ def test_agent_killed_after_a_restart_is_replaced_within_an_ordinary_lease() -> 
 
 @pytest.mark.parametrize(("silent", "broken"), [(False, False), (True, False), (False, True)])
 def test_restart_extends_the_write_lease_first_with_a_timeout(silent: bool, broken: bool) -> None:
-    world = formed(data=True)
+    world = form_cluster(data=True)
     world.machines["a"].database.silent = silent
     world.machines["a"].database.broken = broken
     before = world.now
-    assert world.ask_restart("a"), world.log
+    assert world.request_restart("a"), world.log
     assert world.now - before < 0.5, world.log
     assert world.machines["a"].database.log[-1] == "KeepData", "no renewal shortens it again"
-    assert ("data_not_kept" in world.kinds("a")) == (silent or broken)
+    assert ("data_not_kept" in world.list_event_kinds("a")) == (silent or broken)
 
 
 def test_passive_agent_announces_its_restart() -> None:
-    world = formed()
+    world = form_cluster()
     world.restart("b", 2.0)
     world.run(3)
     assert active(world) == ["a"], world.log
     assert world.both == 0, world.log
     assert world.none_longest == 0, world.log
-    assert "peer_restarts" in world.kinds("a")
-    assert "peer_stopped" not in world.kinds("a")
+    assert "peer_restarts" in world.list_event_kinds("a")
+    assert "peer_stopped" not in world.list_event_kinds("a")
 
 
 @pytest.mark.parametrize("follows", [True, False])
 def test_commits_stay_synchronous_while_the_peers_agent_restarts(follows: bool) -> None:
-    """Its PostgreSQL confirms as before; if it does not, nobody waits for longer than usual."""
-    world = formed(data=True)
+    """The peer's PostgreSQL keeps confirming commits. If it stops, the usual timeout applies."""
+    world = form_cluster(data=True)
     for _ in range(5):
         world.follow("a", True)
         world.run(0.2)
     assert world.machines["a"].database.synchronous
-    assert world.ask_restart("b")
+    assert world.request_restart("b")
     for _ in range(10):
         world.follow("a", follows)
         world.run(0.2)
     assert world.machines["a"].database.synchronous == follows, world.log
-    assert ("degraded" in world.kinds("a")) != follows
+    assert ("degraded" in world.list_event_kinds("a")) != follows
     world.start("b", machine_boot=False)
     for _ in range(15):
         world.follow("a", True)
@@ -323,12 +323,12 @@ def test_commits_stay_synchronous_while_the_peers_agent_restarts(follows: bool) 
 
 
 def test_reply_to_a_restart_offer_does_not_confirm_a_handover() -> None:
-    """A gateway that was ready to wait for a restart was not asked whether it takes over."""
-    world = formed()
+    """Agreeing to wait for a restart is not agreeing to take over."""
+    world = form_cluster()
     core = world.core("a")
-    world._tell(world.machines["a"], events.RestartRequested(RESTART_S))
+    world._send_event(world.machines["a"], events.RestartRequested(RESTART_S))
     core.active.end_handover(False, "a test")
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
     assert active(world) == ["b"], world.log
     assert world.both == 0, world.log
@@ -339,16 +339,16 @@ def test_reply_to_a_restart_offer_does_not_confirm_a_handover() -> None:
 
 
 def test_gateway_with_an_exhausted_term_counter_stays_passive_and_reports_it() -> None:
-    world = formed()
+    world = form_cluster()
     world.core("b").terms.observe(Term(MAX_TERM, "b"))
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["a"]
     assert not world.machines["a"].handovers[-1].ok
     world.power_off("a")
     world.run(10)
     assert active(world) == [], world.log
-    assert world.kinds("b").count("terms_used_up") == 1, world.log
+    assert world.list_event_kinds("b").count("terms_used_up") == 1, world.log
     world.power_on("a")
     world.run(8)
     assert active(world) == ["a"], "the other one has numbers left"
@@ -356,13 +356,13 @@ def test_gateway_with_an_exhausted_term_counter_stays_passive_and_reports_it() -
 
 
 def test_last_term_is_used_and_the_counter_does_not_wrap() -> None:
-    world = formed()
+    world = form_cluster()
     world.core("b").terms.observe(Term(MAX_TERM - 1, "b"))
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"]
     assert world.core("b").term.counter == MAX_TERM
-    world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert active(world) == ["b"], "A has seen the last one"
     assert max(machine.writer.store.reserved for machine in world.machines.values()) <= MAX_TERM
@@ -371,9 +371,9 @@ def test_last_term_is_used_and_the_counter_does_not_wrap() -> None:
 # A hold that an operator ends -----------------------------------------------------------------------------------
 
 
-def holding() -> Restarting:
-    """Return a world in which A serves, and B hears nothing but sees that A's address answers."""
-    world = formed()
+def create_world_in_hold() -> RestartableWorld:
+    """Return a world in which A serves, and B gets no heartbeats but sees A's address answer."""
+    world = form_cluster()
     world.cut = ALL_PATHS
     world.run(1)
     assert world.core("b").phase is Phase.HOLDING, world.log
@@ -382,12 +382,12 @@ def holding() -> Restarting:
 
 
 def test_forced_takeover_ends_a_hold_and_records_the_operator() -> None:
-    world = holding()
-    world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
+    world = create_world_in_hold()
+    world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     world.run(3)
     assert world.machines["b"].handovers[-1].ok, "what the operator was told"
     assert active(world) == ["a", "b"], "what the operator was told"
-    assert "double" in world.kinds("a"), "and is shown"
+    assert "double" in world.list_event_kinds("a"), "and is shown"
     note = next(note for note in world.machines["b"].notes if note.kind == "active")
     assert "Ada forced a takeover" in note.text
     assert "the virtual IP answered on lan0" in note.evidence
@@ -398,22 +398,22 @@ def test_forced_takeover_ends_a_hold_and_records_the_operator() -> None:
 
 
 def test_forced_takeover_is_refused_unless_the_gateway_is_waiting() -> None:
-    world = formed()
+    world = form_cluster()
     for name in "ab":
-        world._tell(world.machines[name], events.TakeOverRequested("Ada"))
+        world._send_event(world.machines[name], events.TakeOverRequested("Ada"))
         assert not world.machines[name].handovers[-1].ok
-    world = holding()
-    world._tell(world.machines["b"], events.CloneHeard("lan0 (Ethernet)"))
-    world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
+    world = create_world_in_hold()
+    world._send_event(world.machines["b"], events.CloneHeard("lan0 (Ethernet)"))
+    world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     assert not world.machines["b"].handovers[-1].ok
     assert active(world) == ["a"]
     assert "identity" in world.machines["b"].handovers[-1].text
 
 
 def test_wait_is_logged_once_and_can_be_ended_by_an_operator() -> None:
-    """It asks again each second, and waits while it asks."""
-    world = formed()
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+    """The gateway probes again each second, which must not count as a new wait."""
+    world = form_cluster()
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.power_off("a")
     phases = set()
     world.run(0.5)
@@ -421,39 +421,39 @@ def test_wait_is_logged_once_and_can_be_ended_by_an_operator() -> None:
         world.run(0.001)
         phases.add(world.core("b").phase)
     assert phases == {Phase.WAITING}, world.log
-    assert world.kinds("b").count("wait") == 1, world.log
+    assert world.list_event_kinds("b").count("wait") == 1, world.log
     while world.core("b").passive.probing is None:
         world.run(0.001)
-    world._tell(world.machines["b"], events.TakeOverRequested("Ada"))
+    world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     assert world.machines["b"].handovers[-1].ok, world.log
     assert active(world) == ["b"], world.log
 
 
-def test_second_wait_is_logged_too() -> None:
-    world = formed()
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+def test_second_wait_for_the_peer_is_logged_too() -> None:
+    world = form_cluster()
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     for _ in range(2):
         world.power_off("a")
         world.run(2)
         world.power_on("a")
         world.run(5)
-    assert world.kinds("b").count("wait") == 2, world.log
+    assert world.list_event_kinds("b").count("wait") == 2, world.log
 
 
 # The preferred gateway ----------------------------------------------------------------------------------------
 
 
-def preferring(data: bool = False) -> Restarting:
+def create_world_with_preference(data: bool = False) -> RestartableWorld:
     """Return a world in which A, the preferred one, was off and is back; B is active."""
-    world = Restarting(seed=3, data=data)
+    world = RestartableWorld(seed=3, data=data)
     world.preferred = "a"
     world.form()
-    fail(world, 1)
+    power_cycle_a(world, 1)
     world.reset_measurements()
     return world
 
 
-def fail(world: Restarting, off_s: float) -> None:
+def power_cycle_a(world: RestartableWorld, off_s: float) -> None:
     """Let A lose its power for some time."""
     world.power_off("a")
     world.run(off_s)
@@ -462,7 +462,7 @@ def fail(world: Restarting, off_s: float) -> None:
     assert active(world) == ["b"], world.log
 
 
-def returned_after(world: Restarting, most_s: float) -> float | None:
+def measure_failback_s(world: RestartableWorld, most_s: float) -> float | None:
     """Return how long it takes until A is active, s; None if it is not in time."""
     began = world.now
     while world.now < began + most_s:
@@ -472,9 +472,9 @@ def returned_after(world: Restarting, most_s: float) -> float | None:
     return None
 
 
-def test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay() -> None:
-    world = preferring()
-    took = returned_after(world, 20)
+def test_failback_to_the_preferred_gateway_happens_after_its_delay() -> None:
+    world = create_world_with_preference()
+    took = measure_failback_s(world, 20)
     assert took is not None, "boot hold, and the delay"
     assert DELAY_S + 3 < took < DELAY_S + 4.5, "boot hold, and the delay"
     assert world.both == 0
@@ -483,21 +483,21 @@ def test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay
 
 
 def test_no_failback_without_a_preferred_gateway() -> None:
-    world = preferring()
+    world = create_world_with_preference()
     world.preferred = ""
     core = world.core("b")
     core.replan(world.plan("b"), world.now)
-    assert returned_after(world, 20) is None
+    assert measure_failback_s(world, 20) is None
 
 
 def test_failback_delay_doubles_after_each_short_lived_failback() -> None:
     """A gateway that reboots again and again must not take the role along each time (``reboots``)."""
-    world = preferring()
+    world = create_world_with_preference()
     waits = []
     for _ in range(3):
-        waits.append(returned_after(world, 60))
+        waits.append(measure_failback_s(world, 60))
         world.run(2)
-        fail(world, 1)
+        power_cycle_a(world, 1)
     assert all(waits), waits
     first, second, third = (wait or 0.0 for wait in waits)
     assert second - first == pytest.approx(DELAY_S, abs=0.5)
@@ -507,7 +507,7 @@ def test_failback_delay_doubles_after_each_short_lived_failback() -> None:
 
 
 def test_failback_timer_restarts_after_each_fault() -> None:
-    world = preferring()
+    world = create_world_with_preference()
     world.run(3 + DELAY_S - 1)
     assert world.core("b").preference.left_s()
     world.set_carrier("a", "lan0", False)
@@ -515,13 +515,13 @@ def test_failback_timer_restarts_after_each_fault() -> None:
     assert world.core("b").preference.left_s() is None
     assert "not healthy" in world.core("b").preference.blocking_reason()
     world.set_carrier("a", "lan0", True)
-    took = returned_after(world, 20)
+    took = measure_failback_s(world, 20)
     assert took is not None, "healthy again only after a while, and the delay"
     assert took > DELAY_S + 4, "healthy again only after a while, and the delay"
 
 
 def test_no_failback_before_the_peer_has_every_write() -> None:
-    world = preferring(data=True)
+    world = create_world_with_preference(data=True)
     for _ in range(100):
         world.follow("b", False)
         world.run(0.2)
@@ -538,29 +538,29 @@ def test_no_failback_before_the_peer_has_every_write() -> None:
 
 @pytest.mark.parametrize("name", ["a", "b"])
 def test_no_failback_during_maintenance(name: str) -> None:
-    world = preferring()
-    world._tell(world.machines[name], events.MaintenanceSet(True))
-    assert returned_after(world, 15) is None
-    world._tell(world.machines[name], events.MaintenanceSet(False))
-    took = returned_after(world, 15)
+    world = create_world_with_preference()
+    world._send_event(world.machines[name], events.MaintenanceSet(True))
+    assert measure_failback_s(world, 15) is None
+    world._send_event(world.machines[name], events.MaintenanceSet(False))
+    took = measure_failback_s(world, 15)
     assert took is not None
     assert took >= DELAY_S
 
 
 def test_no_failback_while_it_is_blocked() -> None:
-    world = preferring()
-    world._tell(world.machines["b"], events.FailbackBlocked("a renewal is under way"))
-    assert returned_after(world, 15) is None
+    world = create_world_with_preference()
+    world._send_event(world.machines["b"], events.FailbackBlocked("a renewal is under way"))
+    assert measure_failback_s(world, 15) is None
     assert world.core("b").preference.blocking_reason() == "a renewal is under way"
-    world._tell(world.machines["b"], events.FailbackBlocked(""))
-    assert returned_after(world, 15) is not None
+    world._send_event(world.machines["b"], events.FailbackBlocked(""))
+    assert measure_failback_s(world, 15) is not None
 
 
 def test_manual_failover_suspends_failback() -> None:
-    world = preferring()
-    assert returned_after(world, 20)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
-    assert returned_after(world, 20) is None or active(world) == ["b"]
+    world = create_world_with_preference()
+    assert measure_failback_s(world, 20)
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    assert measure_failback_s(world, 20) is None or active(world) == ["b"]
     assert active(world) == ["b"], world.log
     assert "operator" in world.core("b").preference.blocking_reason(), world.log
     world.restart("b", 1.0)
@@ -569,25 +569,25 @@ def test_manual_failover_suspends_failback() -> None:
 
 
 def test_real_failure_ends_the_suspension_of_failback() -> None:
-    world = preferring()
-    assert returned_after(world, 20)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world = create_world_with_preference()
+    assert measure_failback_s(world, 20)
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(1)
     assert world.core("b").preference.asked
     check = Cause(CauseKind.SERVICE)
-    world._tell(world.machines["b"], events.HealthReport(check, True))
+    world._send_event(world.machines["b"], events.HealthReport(check, True))
     world.run(0.5)
     assert active(world) == ["a"], world.log
-    world._tell(world.machines["b"], events.HealthReport(check, False))
+    world._send_event(world.machines["b"], events.HealthReport(check, False))
     world.run(6)
-    world._tell(world.machines["b"], events.HealthReport(check, False))
-    fail(world, 1)
+    world._send_event(world.machines["b"], events.HealthReport(check, False))
+    power_cycle_a(world, 1)
     assert not world.core("b").preference.asked
-    assert returned_after(world, 40) is not None
+    assert measure_failback_s(world, 40) is not None
 
 
 def test_refused_failback_is_retried_with_backoff() -> None:
-    world = preferring()
+    world = create_world_with_preference()
     world.machines["a"].refuses = True
     world.run(60)
     tries = [note for note in world.machines["b"].notes if "Became passive: the preferred" in note.text]

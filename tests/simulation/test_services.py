@@ -1,4 +1,4 @@
-"""What follows the role: ready before the addresses, ended before they go, and never in their way for long."""
+"""Services start before the addresses are claimed and stop before their release, within timeouts."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverRea
 from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
 
 from .services import SILENT_LEASES
-from .test_random_faults import MAX_BOTH_S, break_something, heal
+from .test_random_faults import MAX_BOTH_S, inject_random_fault, repair_all_faults
 from .world import World, active
 
 
-def formed(data: bool = False) -> World:
+def form_cluster(data: bool = False) -> World:
     world = World(seed=5, data=data, services=True)
     world.form()
     world.reset_measurements()
@@ -23,17 +23,17 @@ def formed(data: bool = False) -> World:
     return world
 
 
-def request(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+def request_failover(world: World) -> None:
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
 
 
-def kinds(world: World, name: str) -> list[str]:
+def list_event_kinds(world: World, name: str) -> list[str]:
     return [note.kind for note in world.machines[name].notes]
 
 
 @pytest.mark.parametrize("data", [False, True])
 def test_addresses_wait_for_services_to_be_prepared(data: bool) -> None:
-    world = formed(data)
+    world = form_cluster(data)
     world.machines["b"].followers.delay_s = 0.2
     world.power_off("a")
     while not world.machines["b"].followers.log:
@@ -58,13 +58,13 @@ def test_takeover_does_not_wait_without_services() -> None:
 
 
 @pytest.mark.parametrize("data", [False, True])
-def test_a_hook_that_hangs_delays_a_take_over_for_its_limit_and_no_longer(data: bool) -> None:
-    world = formed(data)
+def test_hanging_hook_delays_a_takeover_only_until_its_timeout(data: bool) -> None:
+    world = form_cluster(data)
     world.machines["b"].followers.hang = True
     world.power_off("a")
     world.run(SERVICES_TIMEOUT_S + 0.3)
     assert world.holders() == ["b"]
-    assert "services_late" in kinds(world, "b")
+    assert "services_late" in list_event_kinds(world, "b")
     assert world.none_longest < SERVICES_TIMEOUT_S + 0.2
     world.run(10)
     assert world.holders() == ["b"]
@@ -73,9 +73,9 @@ def test_a_hook_that_hangs_delays_a_take_over_for_its_limit_and_no_longer(data: 
 
 @pytest.mark.parametrize("data", [False, True])
 def test_handover_stops_active_only_services_before_releasing_addresses(data: bool) -> None:
-    world = formed(data)
+    world = form_cluster(data)
     world.machines["a"].followers.delay_s = 0.3
-    request(world)
+    request_failover(world)
     world.run(0.25)
     assert world.machines["a"].followers.log == ["RetireServices"]
     assert world.holders() == ["a"]
@@ -91,10 +91,10 @@ def test_handover_stops_active_only_services_before_releasing_addresses(data: bo
 
 @pytest.mark.parametrize("who", ["a", "b", "ab"])
 def test_handover_succeeds_although_a_hook_hangs(who: str) -> None:
-    world = formed()
+    world = form_cluster()
     for name in who:
         world.machines[name].followers.hang = True
-    request(world)
+    request_failover(world)
     world.run(2 * SERVICES_TIMEOUT_S + 0.5)
     assert world.holders() == ["b"], world.log
     assert world.machines["a"].handovers[-1].ok, world.log
@@ -103,39 +103,39 @@ def test_handover_succeeds_although_a_hook_hangs(who: str) -> None:
 
 
 def test_failed_handover_resumes_the_services() -> None:
-    world = formed()
+    world = form_cluster()
     world.machines["a"].followers.hang = True
-    request(world)
+    request_failover(world)
     world.run(0.2)
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.5)
     assert not world.machines["a"].handovers[-1].ok
     assert world.machines["a"].followers.log == ["RetireServices", "KeepServices"]
     assert world.holders() == ["a"]
-    world._tell(world.machines["b"], events.MaintenanceSet(False))
+    world._send_event(world.machines["b"], events.MaintenanceSet(False))
     world.machines["a"].followers.hang = False
-    request(world)
+    request_failover(world)
     world.run(0.5)
     assert world.holders() == ["b"]
 
 
 def test_handover_is_refused_until_the_addresses_are_claimed() -> None:
-    """A hand-over that failed meanwhile once left them waiting for ever."""
-    world = formed()
+    """A handover that fails during a takeover must not leave the addresses waiting forever."""
+    world = form_cluster()
     b = world.machines["b"]
     b.followers.hang = True
-    request(world)
+    request_failover(world)
     while active(world) != ["b"]:
         world.run(0.001)
     world.run(0.2)
-    world._tell(b, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(b, events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.1)
-    world._tell(world.machines["a"], events.MaintenanceSet(True))
+    world._send_event(world.machines["a"], events.MaintenanceSet(True))
     world.run(5)
     assert world.holders() == ["b"]
     assert not b.handovers[-1].ok
-    world._tell(world.machines["a"], events.MaintenanceSet(False))
-    world._tell(b, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.MaintenanceSet(False))
+    world._send_event(b, events.FailoverRequested(HandoverReason.REQUEST))
     b.followers.hang = False
     world.run(1)
     assert world.holders() == ["a"]
@@ -143,7 +143,7 @@ def test_handover_is_refused_until_the_addresses_are_claimed() -> None:
 
 
 def test_agent_restarted_within_its_lease_does_not_wait_for_services() -> None:
-    world = formed()
+    world = form_cluster()
     world.machines["a"].followers.hang = True
     world.kill("a")
     world.run(0.3)
@@ -156,10 +156,10 @@ def test_agent_restarted_within_its_lease_does_not_wait_for_services() -> None:
 
 @pytest.mark.parametrize(("how", "released"), [("request", True), ("power_off", False), ("kill", True)])
 def test_claim_reports_whether_the_peers_services_have_stopped(how: str, released: bool) -> None:
-    """After a power-off nothing is sure before the bound; a killed agent's addresses are held for a whole lease."""
-    world = formed()
+    """After a power loss the services may still run. After a kill, a whole lease has passed."""
+    world = form_cluster()
     world.released.clear()
-    request(world) if how == "request" else getattr(world, how)("a")
+    request_failover(world) if how == "request" else getattr(world, how)("a")
     while active(world) != ["b"] or not world.released:
         world.run(0.001)
     assert world.released == [released]
@@ -167,32 +167,34 @@ def test_claim_reports_whether_the_peers_services_have_stopped(how: str, release
 
 
 def test_services_reply_of_an_earlier_term_is_ignored() -> None:
-    world = formed()
+    world = form_cluster()
     world.machines["b"].followers.hang = True
     world.power_off("a")
     while not active(world):
         world.run(0.001)
     core = world.machines["b"].core
     assert core is not None
-    world._tell(world.machines["b"], events.ServicesReady(core.start.adopt or world.machines["a"].terms[-1], False))
+    world._send_event(
+        world.machines["b"], events.ServicesReady(core.start.adopt or world.machines["a"].terms[-1], False)
+    )
     assert world.holders() == []
     assert core.role is Role.ACTIVE
 
 
 def test_failed_host_check_causes_a_failover_and_is_named() -> None:
-    world = formed()
+    world = form_cluster()
     card = Cause(CauseKind.SERVICE, 0)
-    world._tell(world.machines["a"], events.HealthReport(card, True))
+    world._send_event(world.machines["a"], events.HealthReport(card, True))
     world.run(0.5)
     assert active(world) == ["b"]
     assert any("failed check card" in line for line in world.log)
 
 
 def test_check_that_fails_on_both_gateways_causes_no_failover() -> None:
-    world = formed()
+    world = form_cluster()
     card = Cause(CauseKind.SERVICE, 0)
     for name in ("b", "a"):
-        world._tell(world.machines[name], events.HealthReport(card, True))
+        world._send_event(world.machines[name], events.HealthReport(card, True))
         world.run(0.3)
     world.run(5)
     assert active(world) == ["a"]
@@ -205,14 +207,15 @@ def test_random_faults_with_hanging_hooks_end_with_one_active_gateway(seed: int)
     world.form()
     world.reset_measurements()
     for _ in range(12):
-        break_something(world)
+        inject_random_fault(world)
         for machine in world.machines.values():
             machine.followers.hang = world.dice.random() < 0.3
         world.run(world.dice.uniform(0.05, 3.0))
     assert world.both <= MAX_BOTH_S, world.log
-    # A frozen agent's own end with its watchdog; who claims while it is cut off is told that they may still run.
+    # The watchdog stops a frozen agent's services. A gateway that claims in a partition is told that they may still
+    # run.
     assert world.services_twice <= SILENT_LEASES * world.timing.lease_s, world.log
-    heal(world)
+    repair_all_faults(world)
     for machine in world.machines.values():
         machine.followers.hang = True
     world.run(25)

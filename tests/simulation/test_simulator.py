@@ -1,4 +1,4 @@
-"""The simulator itself: a seed is a run to the byte, what fails shrinks, and hours of random faults break nothing."""
+"""The simulator is deterministic and shrinks failures, and random runs violate no invariant."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from tests.support.repeats import thorough_after
 from . import __main__ as command_line
 from . import hours as hours_module
 from .faults import KINDS, NEEDS_ARBITER, Fault
-from .hours import kept, one_seed, run_seeds, summary
+from .hours import load_results, run_seed, run_seeds, summary
 from .invariants import INVARIANTS, NAMES, Violation
 from .lease import SimulatedLease
-from .run import Case, episodes, lossy, run
+from .run import Case, lossy, run, split_into_episodes
 from .shrink import shrink
 from .source import digest
 from .world import World
 
 CORPUS = sorted((Path(__file__).parent / "corpus").glob("*.json"))
-#: Seeds that the suite runs, and simulated minutes of each. At 100 ms and with more than one fault a minute.
+#: The seeds that the suite runs, and the simulated minutes of each, with 100 ms heartbeats and frequent faults.
 SEEDS = range(1, 41)
 MINUTES = 10.0
 
 
 @pytest.mark.parametrize("seed", thorough_after(2, SEEDS))
 def test_random_run_violates_no_invariant(seed: int) -> None:
-    case = Case.of_seed(seed, MINUTES, 100).drawn()
+    case = Case.from_seed(seed, MINUTES, 100).with_drawn_faults()
     assert case.faults is not None
     assert len(case.faults) >= MINUTES
     outcome = run(case)
@@ -42,14 +42,14 @@ def test_random_run_violates_no_invariant(seed: int) -> None:
 @pytest.mark.parametrize("seed", thorough_after(1, range(1001, 1004)))
 @pytest.mark.parametrize("heartbeat_ms", [200, 500, 1000])
 def test_random_run_with_slower_heartbeats_violates_no_invariant(heartbeat_ms: int, seed: int) -> None:
-    outcome = run(Case.of_seed(seed, MINUTES, heartbeat_ms))
+    outcome = run(Case.from_seed(seed, MINUTES, heartbeat_ms))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
 @pytest.mark.parametrize("seed", thorough_after(1, range(1, 4)))
 @pytest.mark.parametrize("arbiter", ["asked", "required"])
 def test_random_run_with_an_arbiter_violates_no_invariant(arbiter: str, seed: int) -> None:
-    outcome = run(Case.of_seed(seed, MINUTES, 0, arbiter))
+    outcome = run(Case.from_seed(seed, MINUTES, 0, arbiter))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
@@ -67,17 +67,17 @@ def test_regression_corpus_violates_no_invariant(path: Path) -> None:
 
 @pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
 def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
-    case = Case.of_seed(seed, 3.0, 100)
+    case = Case.from_seed(seed, 3.0, 100)
     first = run(case)
     second = run(case)
     assert first.digest == second.digest
     assert first.as_dict() == second.as_dict()
-    assert first.digest != run(Case.of_seed(seed + 1, 3.0, 100)).digest
+    assert first.digest != run(Case.from_seed(seed + 1, 3.0, 100)).digest
 
 
 @pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
 def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
-    case = Case.of_seed(seed, 3.0, 100).drawn()
+    case = Case.from_seed(seed, 3.0, 100).with_drawn_faults()
     assert case.faults is not None
     steps = tuple(Fault(fault.at + 0.01, "wall_step", fault.who, how=3600.0) for fault in case.faults)
     stepped = Case(seed, 3.0, 100, case.data, case.services, faults=(*case.faults, *steps))
@@ -86,14 +86,14 @@ def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
 
 
 @pytest.fixture
-def kept_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A broken core: who gives the role up keeps the address until its lease ends."""
+def broken_address_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Break the core, so that a gateway that steps down keeps the address until its lease ends."""
     monkeypatch.setattr(SimulatedLease, "release", lambda _self: None)
 
 
-@pytest.mark.usefixtures("kept_addresses")
+@pytest.mark.usefixtures("broken_address_release")
 def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) -> None:
-    case = next(case for case in (Case.of_seed(seed, 3.0, 100) for seed in range(1, 30)) if run(case).violations)
+    case = next(case for case in (Case.from_seed(seed, 3.0, 100) for seed in range(1, 30)) if run(case).violations)
     shrunk = shrink(case)
     assert shrunk is not None
     small, name = shrunk
@@ -101,7 +101,7 @@ def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) ->
     assert small.faults is not None
     assert len(small.faults) == 1
     small.write(tmp_path / "small.json", name)
-    assert Case.read(tmp_path / "small.json") == small.drawn()
+    assert Case.read(tmp_path / "small.json") == small.with_drawn_faults()
     assert command_line.main(["replay", str(tmp_path / "small.json")]) == 1
 
 
@@ -118,21 +118,21 @@ def test_command_line_prints_the_outcome_of_a_seed(capsys: pytest.CaptureFixture
 def test_long_run_resumes_after_an_interruption(tmp_path: Path) -> None:
     state = tmp_path / "state.jsonl"
     first = run_seeds(60, 1.0, 1000, state, 1)
-    state.write_text(state.read_text() + '{"seed": 7, "sec')  # cut short
+    state.write_text(state.read_text() + '{"seed": 7, "sec')  # a truncated line
     rows = run_seeds(120, 1.0, 1000, state, 1)
     assert len(first) == 1
     assert first[0] in rows
     assert len({row["seed"] for row in rows}) == len(rows) == 2
-    assert [row["seed"] for row in kept(state)] == [1, 2]
+    assert [row["seed"] for row in load_results(state)] == [1, 2]
     assert summary(rows)["faults"] == sum(sum(row["faults"].values()) for row in rows)
 
 
 def test_long_run_results_of_other_source_code_are_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are those of the files that a run imports, shipped ones and the simulator's."""
+    """Stored results are valid only for the same shipped and simulator source files."""
     run_seeds(60, 1.0, 1000, state := tmp_path / "state.jsonl", 1)
-    assert len(kept(state)) == 1
+    assert len(load_results(state)) == 1
     monkeypatch.setattr(hours_module, "digest", lambda: "changed")
-    assert kept(state) == []
+    assert load_results(state) == []
     read: list[str] = []
     monkeypatch.setattr(Path, "read_bytes", lambda path: read.append(path.name) or b"")
     assert digest.__wrapped__() != digest()
@@ -144,8 +144,8 @@ def test_long_run_results_of_other_source_code_are_ignored(tmp_path: Path, monke
 def test_printed_command_reproduces_the_failed_seed(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str], arbiter: str
 ) -> None:
-    """Heartbeats of 0 are drawn by the seed; both benches print the row's own, and its minutes."""
-    row = one_seed(3, 0.25, 0, arbiter)
+    """If the seed chose the heartbeat interval, the printed command names that interval and the minutes."""
+    row = run_seed(3, 0.25, 0, arbiter)
     row["violations"] = [Violation(1.0, "two_holders", "").as_dict()]
     (state := tmp_path / "state.jsonl").write_text(json.dumps(row) + "\n")
     assert command_line.main(["hours", "--hours", "0", "--state", str(state)]) == 1
@@ -157,14 +157,14 @@ def test_printed_command_reproduces_the_failed_seed(
     shrunk: list[Case] = []
     monkeypatch.setattr("tests.simulation.shrink.shrink_to_file", lambda case, _path: shrunk.append(case) or 0)
     command_line.main(printed.removeprefix("python -m tests.simulation ").split())
-    assert shrunk == [Case.of_seed(3, 0.25, 0, arbiter)]
+    assert shrunk == [Case.from_seed(3, 0.25, 0, arbiter)]
     assert shrunk[0].heartbeat_ms == row["heartbeat_ms"] == 500
     assert f"--minutes 0.25 --heartbeat-ms {row['heartbeat_ms']}" in printed
 
 
 def test_every_fault_kind_is_drawn_and_invariant_names_are_unique() -> None:
     for arbiter, missing in (("none", NEEDS_ARBITER), ("either", set())):
-        cases = [Case.of_seed(seed, MINUTES, 100, arbiter).drawn() for seed in SEEDS]
+        cases = [Case.from_seed(seed, MINUTES, 100, arbiter).with_drawn_faults() for seed in SEEDS]
         assert {fault.kind for case in cases for fault in case.faults or ()} == KINDS.keys() - missing
     assert len(set(NAMES)) == len(INVARIANTS)
     assert all(invariant.promise and invariant.bound for invariant in INVARIANTS)
@@ -183,7 +183,7 @@ def test_wire_fault_affects_one_wire_and_direction_or_all() -> None:
     struck = [
         fault.which
         for seed in SEEDS
-        for fault in Case.of_seed(seed, MINUTES, 100).drawn().faults or ()
+        for fault in Case.from_seed(seed, MINUTES, 100).with_drawn_faults().faults or ()
         if fault.kind in ("loss", "jitter", "late", "duplicates", "reordering", "corruption")
     ]
     assert 0.3 < struck.count("") / len(struck) < 0.7
@@ -193,7 +193,7 @@ def test_wire_fault_affects_one_wire_and_direction_or_all() -> None:
 def test_loss_setting_drops_a_fifth_of_the_datagrams() -> None:
     world = World(seed=1)
     world.form()
-    KINDS["loss"].begin(world, lossy(1, 1.0).drawn().faults[0])  # type: ignore[index]
+    KINDS["loss"].begin(world, lossy(1, 1.0).with_drawn_faults().faults[0])  # type: ignore[index]
     path = world.machines["a"].paths["sync"]
     arrived: list[float] = []
     world.at = lambda delay, *_more: arrived.append(delay)  # type: ignore[method-assign]
@@ -202,6 +202,6 @@ def test_loss_setting_drops_a_fifth_of_the_datagrams() -> None:
     assert 0.78 < len(arrived) / 10_000 < 0.82
 
 
-def test_faults_that_overlap_are_one_episode() -> None:
+def test_overlapping_faults_are_grouped_into_one_episode() -> None:
     faults = [Fault(1, "kill", lasts=5), Fault(4, "freeze"), Fault(40, "kill")]
-    assert [len(fault) for fault in episodes(faults, 20)] == [2, 1]
+    assert [len(fault) for fault in split_into_episodes(faults, 20)] == [2, 1]

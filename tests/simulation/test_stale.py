@@ -1,4 +1,4 @@
-"""A gateway that starts alone although the other one wrote last waits, then serves and says how old its data may be."""
+"""A gateway that starts alone with possibly stale data waits, then serves with a warning."""
 
 from __future__ import annotations
 
@@ -8,36 +8,36 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.model import NEVER, Role, Timing
 
-from .test_data import follow, kinds
+from .test_data import list_event_kinds, run_with_follower
 from .world import World, active
 
 WAIT_S = 20.0
 HOLD_S = 3.0
 
 
-def formed(wait_s: float = WAIT_S) -> World:
-    """Two gateways, A active, B follows, as after some time."""
+def form_cluster(wait_s: float = WAIT_S) -> World:
+    """Return a settled pair in which A is active and B replicates."""
     world = World(seed=5, timing=replace(Timing(), stale_wait_s=wait_s), data=True)
     world.form()
-    follow(world, 2)
+    run_with_follower(world, 2)
     for machine in world.machines.values():
         machine.notes.clear()
     return world
 
 
-def b_alone(world: World) -> None:
-    """B is switched off, A goes on alone and is switched off as well; B is switched on."""
+def boot_b_with_stale_data(world: World) -> None:
+    """Switch B off, let A write alone, switch A off, and boot B."""
     world.power_off("b")
-    follow(world, 2)
-    assert "degraded" in kinds(world, "a")
+    run_with_follower(world, 2)
+    assert "degraded" in list_event_kinds(world, "a")
     world.power_off("a")
     world.run(1)
     world.start("b")
 
 
 def test_former_follower_waits_then_serves_with_a_warning() -> None:
-    world = formed()
-    b_alone(world)
+    world = form_cluster()
+    boot_b_with_stale_data(world)
     world.run(HOLD_S + WAIT_S - 0.5)
     core = world.machines["b"].core
     assert active(world) == []
@@ -46,24 +46,24 @@ def test_former_follower_waits_then_serves_with_a_warning() -> None:
     world.run(1.5)
     assert active(world) == ["b"]
     assert world.holders() == ["b"]
-    assert kinds(world, "b").count("data_stale") == 1
+    assert list_event_kinds(world, "b").count("data_stale") == 1
 
 
 def test_stale_data_wait_ends_when_the_peer_is_heard() -> None:
-    world = formed()
-    b_alone(world)
+    world = form_cluster()
+    boot_b_with_stale_data(world)
     world.run(5)
     world.start("a")
     world.run(HOLD_S + 2)
     assert active(world) == ["a"], "A wrote last"
-    follow(world, 1)
+    run_with_follower(world, 1)
     assert world.machines["a"].database.synchronous
-    assert "data_stale" not in kinds(world, "a") + kinds(world, "b")
+    assert "data_stale" not in list_event_kinds(world, "a") + list_event_kinds(world, "b")
 
 
 def test_unlimited_stale_data_wait_ends_with_a_settings_change() -> None:
-    world = formed(NEVER)
-    b_alone(world)
+    world = form_cluster(NEVER)
+    boot_b_with_stale_data(world)
     world.run(300)
     core = world.machines["b"].core
     assert active(world) == []
@@ -74,24 +74,24 @@ def test_unlimited_stale_data_wait_ends_with_a_settings_change() -> None:
     assert active(world) == ["b"]
 
 
-def test_last_writer_does_not_wait() -> None:
-    world = formed()
+def test_gateway_with_the_newest_data_does_not_wait_at_boot() -> None:
+    world = form_cluster()
     world.power_off("b")
-    follow(world, 2)
+    run_with_follower(world, 2)
     world.power_off("a")
     world.run(1)
     world.start("a")
     world.run(HOLD_S + 1)
     assert active(world) == ["a"]
-    assert "data_stale" not in kinds(world, "a")
+    assert "data_stale" not in list_event_kinds(world, "a")
 
 
 def test_last_writer_wins_after_a_common_power_failure() -> None:
-    world = formed()
+    world = form_cluster()
     world.power_off("b")
-    follow(world, 2)
+    run_with_follower(world, 2)
     world.power_off("a")
-    # B, whose name is the greater one, would go first if both were alike.
+    # B has the greater node id, so it would win if both had the same data.
     for name in ("a", "b"):
         world.machines[name].terms.clear()
         world.start(name)
@@ -103,14 +103,14 @@ def test_last_writer_wins_after_a_common_power_failure() -> None:
 
 
 def test_takeover_in_a_running_cluster_has_no_stale_data_wait() -> None:
-    world = formed()
+    world = form_cluster()
     world.power_off("a")
     world.run(0.5)
     assert active(world) == ["b"]
 
 
 def test_gateway_that_took_over_counts_as_the_last_writer() -> None:
-    world = formed()
+    world = form_cluster()
     world.power_off("a")
     world.run(2)
     world.power_off("b")
@@ -121,7 +121,7 @@ def test_gateway_that_took_over_counts_as_the_last_writer() -> None:
 
 
 @pytest.mark.parametrize("first", ["a", "b"])
-def test_without_shared_data_nobody_waits(first: str) -> None:
+def test_no_stale_data_wait_without_a_shared_database(first: str) -> None:
     world = World(seed=5, timing=replace(Timing(), stale_wait_s=WAIT_S))
     world.form()
     for name in ("b", "a"):

@@ -1,4 +1,4 @@
-"""Machines and agents that stand still, and addresses that may have changed meanwhile: when silence is a death."""
+"""Stalled machines and agents, and when the peer's silence counts as a failure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def test_stall_extends_the_dead_time(world: World) -> None:
     assert core is not None, world.log
     assert 0.25 < core.stalls.longest_s < 0.5, world.log
     if active(world) == ["b"]:
-        world._tell(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
+        world._send_event(world.machines["b"], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(2)
     world.pause("a", 0.3)
     world.run(2)
@@ -45,7 +45,7 @@ def test_second_stall_causes_no_failover(world: World) -> None:
 
 
 def test_extended_dead_time_is_not_mistaken_for_an_own_stall(world: World) -> None:
-    """Its usual questions were due meanwhile, and are again when its probe round has shown nothing."""
+    """Regular probes that fell due during the longer dead time must not count as a late wake-up."""
     core = world.machines["b"].core
     assert core is not None
     core.stalls.longest_s = 1.6
@@ -59,7 +59,7 @@ def test_extended_dead_time_is_not_mistaken_for_an_own_stall(world: World) -> No
 
 
 def test_probe_round_evaluated_late_is_repeated(world: World) -> None:
-    """This port was deaf while it asked, and its agent stood still until it heard again: the other one may answer."""
+    """The port received nothing during the probes, and the agent stalled until it recovered."""
     core = world.machines["b"].core
     assert core is not None
     world.kill("a")
@@ -77,10 +77,10 @@ def test_probe_round_evaluated_late_is_repeated(world: World) -> None:
 
 
 def test_dead_time_is_a_lease_while_the_peer_may_have_other_addresses(world: World) -> None:
-    """Its settings changed, and its agent stood still before it could tell."""
+    """The peer's settings changed, and its agent stalled before it could report that."""
     a = world.machines["a"]
     b = world.machines["b"]
-    b.tell(events.SettingsExpected())
+    b.send_event(events.SettingsExpected())
     a.frozen = True
     world.settings["a"] = (1, "10.0.0.101")
     a.held = "10.0.0.101"
@@ -92,7 +92,7 @@ def test_dead_time_is_a_lease_while_the_peer_may_have_other_addresses(world: Wor
 
 
 def test_dead_time_is_normal_once_expected_settings_arrive(world: World) -> None:
-    world.machines["b"].tell(events.SettingsExpected())
+    world.machines["b"].send_event(events.SettingsExpected())
     world.change("a", 1, "10.0.0.101")
     world.change("b", 1, "10.0.0.101")
     world.run(1)

@@ -1,4 +1,4 @@
-"""Terms on a disk that refuses them for a while, and the active term in memory."""
+"""Term reservations on a full disk, and the active term in shared memory."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from .machine import CLUSTER
 from .world import World, active
 
 
-def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: World) -> None:
-    """The other gateway's term has jumped above all that this one has in stock."""
+def test_term_reservation_is_retried_once_a_full_disk_has_room(world: World) -> None:
+    """The peer's term has jumped above all terms that this gateway has reserved."""
     store = world.machines["b"].writer.store
     world.fail_over("a")
     world.run(1)
@@ -27,7 +27,7 @@ def test_terms_that_a_full_disk_refused_are_written_once_it_has_room(world: Worl
 
 
 def test_term_reservation_counts_after_a_settings_change(world: World) -> None:
-    """The runtime that asked for them is gone by then."""
+    """The settings change replaces the runtime that requested the reservation."""
     machine = world.machines["b"]
     machine.writer.store.full = True
     assert machine.core is not None
@@ -40,7 +40,7 @@ def test_term_reservation_counts_after_a_settings_change(world: World) -> None:
 
 
 def test_restarted_agent_resumes_its_last_term_on_a_full_disk(world: World) -> None:
-    """Nothing of it waits for a full disk, where an earlier term of the same boot would be found."""
+    """The term is not stored on the disk, which would still hold an earlier term of this boot."""
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
@@ -61,7 +61,7 @@ def test_restarted_agent_resumes_its_last_term_on_a_full_disk(world: World) -> N
 
 
 def test_agent_killed_right_after_a_claim_resumes_that_term() -> None:
-    """It had released a term a moment before, and no disk is as fast as that."""
+    """The agent released its previous term a moment before, faster than a disk could record it."""
     world = World(seed=1)
     world.form()
     machine = world.machines["a"]
@@ -84,7 +84,7 @@ def test_agent_killed_right_after_a_claim_resumes_that_term() -> None:
 
 
 def test_expired_term_is_neither_resumed_nor_reused(world: World) -> None:
-    """Its disk has taken no term since, and the gateway that knew of it is gone, too."""
+    """The disk has stored no term since, and the peer that knew the term is gone too."""
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)
@@ -108,7 +108,7 @@ def test_expired_term_is_neither_resumed_nor_reused(world: World) -> None:
     assert machine.core.term.counter > last, world.log
 
 
-def test_a_term_that_ended_with_its_lease_is_forgotten_when_the_agent_comes_back(world: World) -> None:
+def test_restarted_agent_forgets_a_term_whose_lease_expired(world: World) -> None:
     machine = world.machines["b"]
     world.fail_over("a")
     world.run(1)

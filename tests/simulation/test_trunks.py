@@ -1,4 +1,4 @@
-"""VLANs on the same cable: their guests say nothing about the port's own network."""
+"""Traffic of other VLANs on a trunk is no evidence about the port's own network."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from flask_hsmx_cluster.core.linux.packet_socket import _FILTER
 
 from .faults import Fault, inject
 from .kernel import received, tagged
-from .lan import ELSEWHERE_MAC, arp_probe
+from .lan import ELSEWHERE_MAC, build_arp_probe
 from .test_lasting_faults import ACQUAINTED_S, DEAD_LAN_S
 from .world import World
 
 
 @pytest.mark.parametrize(("broken", "serves", "terms"), [("a", "b", 2), ("b", "a", 1)])
 def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken: str, serves: str, terms: int) -> None:
-    world.lan.trunk()
+    world.lan.enable_trunk()
     world.run(ACQUAINTED_S)
     inject(world, Fault(0, "native_vlan_dead", broken, 30))
     world.run(40)
@@ -26,6 +26,6 @@ def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken:
 
 
 def test_vlan_port_receives_its_own_vlan_but_no_nested_one() -> None:
-    frame = arp_probe(ELSEWHERE_MAC)
+    frame = build_arp_probe(ELSEWHERE_MAC)
     assert received(_FILTER, frame, former_tag=100) == frame
     assert not received(_FILTER, tagged(frame, 7), former_tag=100)

@@ -1,4 +1,4 @@
-"""Wires between the two gateways: one for each path and direction, with everything that a wire does to datagrams."""
+"""Simulated wires, one per path and direction, that can lose, delay, reorder and damage datagrams."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
 SOCKET_HOLDS = 250
 #: Datagrams taken from a path in one turn, as in the agent.
 DATAGRAMS_PER_TURN = 32
-#: Shortest way of a datagram, and how much longer it may be, s.
+#: Minimum transit time of a datagram, and its maximum random addition, s.
 DELAY_S = 0.0003
 JITTER_S = 0.004
 
 
 @dataclass
 class Wire:
-    """One direction of a path. Probabilities are of each datagram.
+    """One direction of a heartbeat path. Probabilities apply to each datagram.
 
-    :param late_s: what it takes longer than usual.
-    :param jitter_s: by how much more it varies.
-    :param held_back: overtaken by later ones: it comes 20 to 60 ms later.
-    :param damaged: one bit is another one.
-    :param tap: somebody who listens: called with each datagram that is sent, lost ones included.
+    :param late_s: additional delay.
+    :param jitter_s: additional random variation of the delay.
+    :param held_back: probability of arriving 20 to 60 ms late, after later datagrams.
+    :param damaged: probability of one flipped bit.
+    :param tap: called with each datagram that is sent, lost ones included.
     """
 
     cut: bool = False
@@ -42,7 +42,7 @@ class Wire:
 
 @dataclass(eq=False)
 class SimulatedPath:
-    """The end of a path at one gateway; what the agent's UDP and Ethernet paths are to it."""
+    """One gateway's end of a path. It replaces the agent's UDP and Ethernet paths."""
 
     machine: Machine
     name: str
@@ -52,7 +52,7 @@ class SimulatedPath:
     quiet: bool = False
     peer_mac: bytes | None = None
     inbox: deque[bytes] = field(default_factory=deque)
-    reader: Callable[[], None] | None = None  #: has the agent read it
+    reader: Callable[[], None] | None = None  #: called to make the agent read this path
 
     def send(self, data: bytes) -> None:
         machine = self.machine
@@ -64,7 +64,7 @@ class SimulatedPath:
         dice = world.dice
         if wire.tap is not None:
             wire.tap(data)
-        if wire.cut or not world.passes(self.name, self.port, machine.name):
+        if wire.cut or not world.can_deliver(self.name, self.port, machine.name):
             return
         loss = max(wire.loss, world.loss)
         if loss and dice.random() < loss:
@@ -78,9 +78,9 @@ class SimulatedPath:
             place = dice.randrange(len(data))
             data = data[:place] + bytes((data[place] ^ (1 << dice.randrange(8)),)) + data[place + 1 :]
         receiver = machine.peer
-        world.at(delay, receiver.arrives, self.name, data)
+        world.at(delay, receiver.receive_datagram, self.name, data)
         if wire.twice and dice.random() < wire.twice:
-            world.at(delay + dice.random() * 0.01, receiver.arrives, self.name, data)
+            world.at(delay + dice.random() * 0.01, receiver.receive_datagram, self.name, data)
 
     def send_to_group(self, data: bytes) -> None:
         self.send(data)

@@ -35,11 +35,11 @@ PATHS = (
 ALL_PATHS = frozenset(path.name for path in PATHS)
 DIRECT_PORTS = ("sync0", "backup0")
 TIMING = Timing()
-#: A preferred gateway must be well for so long, s. The page asks for minutes.
+#: The failback delay in simulations, s. Real settings use minutes.
 PREFERRED_DELAY_S = 5.0
-#: The kernel tells of a carrier this late, s.
+#: Delay with which the kernel reports a carrier change, s.
 CARRIER_TOLD_S = 0.004
-#: Effects and faults kept for the words about a violation.
+#: The number of recent effects and faults kept for a violation report.
 RECENT = 60
 
 
@@ -69,7 +69,7 @@ class World:
         self.key = self.draw() * 4
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._numbers = count()
-        self.settings = {"a": (0, ADDRESS), "b": (0, ADDRESS)}  #: revision and virtual IP in force on each
+        self.settings = {"a": (0, ADDRESS), "b": (0, ADDRESS)}  #: the settings revision and virtual IP of each gateway
         self.cut: Set[str] = set()
         self.lan_up = {"a": True, "b": True}
         self.isolated = False
@@ -80,16 +80,16 @@ class World:
         self.services = services
         self.wires = {(path.name, name): Wire() for path in PATHS for name in MACS}
         self.no_wire = Wire(cut=True)
-        self.references = False  #: each gateway asks for a reference address
-        self.preferred = ""  #: which gateway gets the role back
-        self.quicker: Timing | None = None  #: the timing of each second revision of the settings
-        self.wall_factor = 1.0  #: by this every step of a wall clock is another one
+        self.references = False  #: each gateway probes a reference address
+        self.preferred = ""  #: the preferred gateway
+        self.quicker: Timing | None = None  #: the timing that every second settings revision uses
+        self.wall_factor = 1.0  #: multiplies every step of a wall clock
         self.log: list[str] = []
         self.recent: deque[str] = deque(maxlen=RECENT)
         self.effects = 0
         self.observers: list[Callable[[Machine, events.Effect], None]] = []
         self.watchers: list[Callable[[], None]] = []
-        self.released: list[bool] = []  #: of each claim whether it knew that the other gateway had released
+        self.released: list[bool] = []  #: for each claim, whether the peer was known to have released
         self.terms: list[Term] = []
         self.reset_measurements()
         self.machines = {name: Machine(name, self) for name in MACS}
@@ -104,19 +104,19 @@ class World:
     # Time -----------------------------------------------------------------------------------------------
 
     def at(self, delay: float, act: Callable[..., None], *arguments: Any) -> None:
-        """Let something happen later."""
+        """Schedule a callback after a delay."""
         heappush(self._heap, (self.now + delay, next(self._numbers), act, arguments))
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the simulated time, and run the callbacks that are due."""
         until = self.now + seconds
         self.watch()
         for machine in self.machines.values():
-            machine.arm()
+            machine.schedule_turn()
         heap = self._heap
         while heap and heap[0][0] <= until:
             at, _number, act, arguments = heappop(heap)
-            if at > self.now:  # an agent that stood still in the midst of a turn has let time pass
+            if at > self.now:  # an agent that stalled during its turn may have advanced the time
                 self.now = at
             act(*arguments)
         self.now = max(self.now, until)
@@ -148,7 +148,7 @@ class World:
         return SimulatedPath(machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name])
 
     def create_arbiter_client(self, _machine: Machine) -> ArbiterClient:
-        """Return a new agent's client of the arbiter: there is none."""
+        """Return a new agent's arbiter client. This world has no arbiter."""
         return ArbiterClient(None)
 
     def draw(self) -> bytes:
@@ -162,9 +162,9 @@ class World:
         machine.start_agent(claim)
 
     def boot(self, machine: Machine) -> None:
-        """The kernel comes up."""
+        """Boot a machine's kernel."""
         machine.lease_until = machine.lost_at = float("-inf")
-        machine.term_memory.lose()
+        machine.term_memory.clear_on_power_loss()
         machine.powered = True
         machine.paused = False
         machine.clocks.boot(machine.clocks.boot_s())
@@ -174,7 +174,7 @@ class World:
                 other_machine.carrier[port] = machine.peer.powered
 
     def form(self) -> None:
-        """Bring both up, A active."""
+        """Start both gateways, and make A active."""
         self.start("a", claim=True)
         self.run(0.2)
         self.start("b")
@@ -193,7 +193,7 @@ class World:
         machine.end_agent()
         machine.powered = machine.frozen = machine.paused = False
         machine.database.crash()
-        machine.drops()
+        machine.drop_address()
         for port in DIRECT_PORTS:
             machine.carrier[port] = False
             if not switched:
@@ -210,20 +210,20 @@ class World:
         self.replan(name)
 
     def replan(self, name: str, new_key: bool = False) -> None:
-        """Have a running agent take what is in force now, as it does: addresses that stay have no gap."""
+        """Make a running agent apply the current settings. Unchanged addresses are kept without a gap."""
         machine = self.machines[name]
         runtime = machine.runtime
         assert runtime is not None
         with machine.clocks:
             runtime.core.replan(self.plan(name), machine.clocks.boot_s())
             active = runtime.core.role is Role.ACTIVE and runtime.core.renewed_at is not None
-            if machine.held != self.settings[name][1] and machine.holds():
-                machine.drops()
+            if machine.held != self.settings[name][1] and machine.holds_address():
+                machine.drop_address()
                 machine.lost_at = self.now
             machine.install(runtime.core, machine.new_codec() if new_key else runtime.codec)
         if active:
             machine.perform([events.Renew(), events.Announce()])
-        machine.arm()
+        machine.schedule_turn()
 
     def kill(self, name: str) -> None:
         self.machines[name].end_agent()
@@ -236,7 +236,7 @@ class World:
         self.machines[name].turn()
 
     def pause(self, name: str, seconds: float, clock_too: bool = False) -> None:
-        """Let the whole machine stand still; its kernel answers nothing, its clock goes on (or stands, too)."""
+        """Pause the whole machine, so that its kernel answers nothing. Its clock may continue or stop too."""
         self.machines[name].pause()
         self.run(seconds)
         self.machines[name].resume(seconds if clock_too else 0.0)
@@ -244,33 +244,33 @@ class World:
     def set_carrier(self, name: str, port: str, up: bool) -> None:
         machine = self.machines[name]
         machine.carrier[port] = up
-        self.at(CARRIER_TOLD_S, machine.hears_carrier, port, up)
+        self.at(CARRIER_TOLD_S, machine.notify_carrier, port, up)
         self.watch()
 
-    def stranger_claims(self, name: str, mac: bytes = b"\xee" * 6) -> None:
-        """Let a gateway see somebody else use the virtual IP."""
-        self.at(0.0, self.machines[name].sees, AddressClaim(mac, ADDRESS))
+    def inject_address_conflict(self, name: str, mac: bytes = b"\xee" * 6) -> None:
+        """Show a gateway a frame in which another host uses the virtual IP."""
+        self.at(0.0, self.machines[name].receive_frame, AddressClaim(mac, ADDRESS))
 
     def fail_over(self, name: str, motive: HandoverReason = HandoverReason.REQUEST) -> None:
-        self._tell(self.machines[name], events.FailoverRequested(motive))
+        self._send_event(self.machines[name], events.FailoverRequested(motive))
 
     def follow(self, name: str, follows: bool) -> None:
-        """Tell a gateway how the other one's database follows, as its agent does several times a second."""
-        self._tell(self.machines[name], events.FollowerSeen(follows, follows))
+        """Report the peer's replication state to a gateway, as its agent does several times a second."""
+        self._send_event(self.machines[name], events.FollowerSeen(follows, follows))
 
     def other(self, name: str) -> Machine:
         return self.machines[name].peer
 
-    def _tell(self, machine: Machine, event: events.Event) -> None:
-        machine.tell(event)
+    def _send_event(self, machine: Machine, event: events.Event) -> None:
+        machine.send_event(event)
 
-    def _do(self, machine: Machine, effects: list[events.Effect]) -> None:
+    def _perform_effects(self, machine: Machine, effects: list[events.Effect]) -> None:
         machine.perform(effects)
 
     # What passes ----------------------------------------------------------------------------------------
 
-    def passes(self, path: str, port: str, sender: str) -> bool:
-        """Return whether a datagram could pass: cables, switch, power. Loss is the wire's."""
+    def can_deliver(self, path: str, port: str, sender: str) -> bool:
+        """Return whether cables, switch and power let a datagram pass. Random loss is not considered."""
         if self.cut and (path in self.cut or f"{path}:{sender}" in self.cut):
             return False
         a = self.machines["a"]
@@ -278,16 +278,16 @@ class World:
         if path == "service" and not (a.own_address and b.own_address):
             return False
         if port == "lan0":
-            return self.lan.carries(self.machines[sender])
+            return self.lan.carries_to_peer(self.machines[sender])
         return a.carrier[port] and b.carrier[port] and a.powered and b.powered
 
     # What is watched ------------------------------------------------------------------------------------
 
-    def performed(self, machine: Machine, effects: list[events.Effect]) -> None:
+    def record_effects(self, machine: Machine, effects: list[events.Effect]) -> None:
         """Record the effects of a decision core before they are performed."""
         for effect in effects:
             self.effects += 1
-            line = f"{self.now:.6f} {machine.name} {_short(effect)}"
+            line = f"{self.now:.6f} {machine.name} {_summarise_effect(effect)}"
             self.digest.update(line.encode())
             if not isinstance(effect, events.Send | events.ProbeAddresses | events.Renew):
                 self.recent.append(line)
@@ -296,22 +296,22 @@ class World:
             for observer in self.observers:
                 observer(machine, effect)
 
-    def noted(self, machine: Machine, kind: str, text: str, evidence: tuple[str, ...]) -> None:
+    def record_note(self, machine: Machine, kind: str, text: str, evidence: tuple[str, ...]) -> None:
         self.log.append(f"{self.now:.3f} {machine.name}: {text} {list(evidence)}")
 
     def holders(self) -> list[str]:
-        """Return who holds the address in its kernel and can be reached."""
-        return [m.name for m in self.machines.values() if m.holds()]
+        """Return the reachable gateways whose kernel holds the address."""
+        return [m.name for m in self.machines.values() if m.holds_address()]
 
     def serving(self) -> list[str]:
-        """Return who holds the address and answers the clients."""
-        return [m.name for m in self.machines.values() if m.answers()]
+        """Return the gateways that hold the address and answer clients."""
+        return [m.name for m in self.machines.values() if m.answers_guests()]
 
     def roles(self) -> dict[str, str]:
         return {m.name: m.core.role.name if m.core else "-" for m in self.machines.values()}
 
     def watch(self) -> None:
-        """Keep the figures that count: called whenever somebody's address, power or cable may have changed."""
+        """Update the outage and split-brain measurements after a change of addresses, power or cables."""
         now = self.now
         serving = len(self.serving())
         if serving != self._serving:
@@ -328,7 +328,7 @@ class World:
 
     @property
     def both(self) -> float:
-        """Longest time on two gateways, s."""
+        """The longest split-brain, s."""
         return max(self._both, self.now - self._since if self._serving == 2 else 0.0)
 
     @both.setter
@@ -337,7 +337,7 @@ class World:
 
     @property
     def none_longest(self) -> float:
-        """Longest time on none, s."""
+        """The longest outage, s."""
         return max(self._none, self.now - self._since if self._serving == 0 else 0.0)
 
     @none_longest.setter
@@ -346,7 +346,7 @@ class World:
 
     @property
     def services_twice(self) -> float:
-        """Longest time for which what runs on one gateway only ran on both, s."""
+        """The longest time for which active-only services ran on both gateways, s."""
         return max(self._twice, self.now - self._twice_since if self._twice_since is not None else 0.0)
 
     @services_twice.setter
@@ -360,8 +360,8 @@ class World:
         self._twice_since: float | None = None
 
 
-def _short(effect: events.Effect) -> str:
-    """Return an effect in a few words, without what is for people only."""
+def _summarise_effect(effect: events.Effect) -> str:
+    """Return a short text for an effect, without its messages for people."""
     match effect:
         case events.Send():
             return f"Send {effect.kind.name} {len(effect.paths)}"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 #: Offers and grants are repeated this often, s, for a lossy cable.
 HANDOVER_REPEAT_INTERVAL_S = 0.02
-#: A handover that has not succeeded by then has failed, s.
+#: Timeout of a handover, s.
 HANDOVER_TIMEOUT_S = 0.5
 #: Minimum interval between events about a failed health failover, s.
 FAILURE_LOG_INTERVAL_S = 60.0
@@ -35,7 +35,7 @@ DUPLICATE_ANNOUNCE_INTERVAL_S = 10.0
 
 @dataclass
 class Handover:
-    """The active's attempt to hand its role over."""
+    """The active gateway's attempt to hand its role over to the peer."""
 
     motive: HandoverReason
     started: float
@@ -54,7 +54,7 @@ class Active:
         self.announce_at: list[float] = []
         self.out_of_hold = False
         self._split_brain_logged_at = self._failure_logged_at = -NEVER
-        self._worse_since: float | None = None  #: since when the peer has been healthier
+        self._worse_since: float | None = None  #: since when the peer has been healthier than this gateway
 
     def deadline(self) -> float:
         """Return when the next renewal or announcement is due, s."""
@@ -68,13 +68,13 @@ class Active:
         elif (
             handover and beat.kind in (MessageType.READY, MessageType.NOT_READY) and beat.motive is not handover.motive
         ):
-            pass  # it answers an earlier offer
+            pass  # the message answers an earlier offer
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
             core.restart.on_confirmed()
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
             core.takeover.hand_over(reasons.GRANTED[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
-            reason = tables.why_not_ready(
+            reason = tables.find_handover_obstacle(
                 handover.motive,
                 beat.causes,
                 frozenset(core.health.causes),
@@ -208,7 +208,7 @@ class Active:
             Phase.FOLLOWING,
             evidence=(
                 Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
-                *((tables.in_words(causes, core.plan),) if causes else ()),
+                *((tables.describe_causes(causes, core.plan),) if causes else ()),
             ),
             keep_handover=True,
         )
@@ -238,7 +238,7 @@ class Active:
             self._worse_since = None
             return
         if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
-            core.health.forget((REFUSED.kind,))  # the kernel may be asked again
+            core.health.forget((REFUSED.kind,))  # the rejected addresses may be tried again
         if core.role is Role.ACTIVE:
             answering = (index for index, port in enumerate(core.peer_ports()) if port.answered)
             core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in answering}
@@ -250,7 +250,7 @@ class Active:
         self.fail_over_if_unhealthy()
 
     def fail_over_if_unhealthy(self) -> None:
-        """A less healthy active hands over at once; equal health never moves the role."""
+        """Hand over at once if the peer is healthier. Equal health never causes a failover."""
         core = self.core
         if (
             not self._is_peer_healthier()
@@ -278,13 +278,13 @@ class Active:
         mine = frozenset(core.health.causes) - blocked - restarting
         theirs = core.lan.peer_causes() - restarting
         mine -= {cause for cause in probed_causes if core.health.is_recovering(cause)}
-        if not mine or not tables.healthier(mine, theirs):
+        if not mine or not tables.is_healthier(mine, theirs):
             self._worse_since = None
             return False
         if self._worse_since is None:
             self._worse_since = core.now
         sure = (
-            tables.healthier(mine - probed_causes, theirs - probed_causes)
+            tables.is_healthier(mine - probed_causes, theirs - probed_causes)
             or core.now - self._worse_since >= REFERENCE_FAULT_DELAY_S
         )
         return sure and core.damping.allows(core.now, mine)
@@ -294,7 +294,7 @@ class Active:
         mine = TieBreakInfo(
             core.has_served_guests(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node
         )
-        theirs = TieBreakInfo.of(beat, core.plan.peer)
+        theirs = TieBreakInfo.from_heartbeat(beat, core.plan.peer)
         evidence = (
             Sentence(
                 "terms: %(term)s on this gateway, %(theirs)s on %(peer)s",
@@ -331,7 +331,10 @@ class Active:
             )
 
     def on_duplicate_address(self, port: PortEvidence) -> None:
-        """The peer answers for our address. Release it if we claimed out of a hold (hard case ``leaving_hold``)."""
+        """Handle the peer's answer for our address: release it if we claimed after a hold.
+
+        See the hard case ``leaving_hold``.
+        """
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
             core.step_down(
@@ -379,7 +382,7 @@ class Active:
         elif (
             event.motive is not HandoverReason.STOP
             and (dead := core.lan.peer_dead_ports())
-            and tables.healthier(core.lan.peer_causes(), frozenset(core.health.causes))
+            and tables.is_healthier(core.lan.peer_causes(), frozenset(core.health.causes))
         ):
             why = Sentence(
                 "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
@@ -404,14 +407,14 @@ class Active:
             core.arbiter.step_down_unproven()
         else:
             if core.renewed_at is None:
-                core.health.forget((REFUSED.kind,))  # of an earlier term
+                core.health.forget((REFUSED.kind,))  # the rejection belongs to an earlier term
             core.renewed_at = event.at
             core.leased_s = core.plan.timing.lease_s
             if event.extended:
                 core.restart.on_address_lease_extended()
 
     def on_addresses_refused(self, event: Refused) -> None:
-        """Leave the addresses to the peer, which claims as soon as it hears of it."""
+        """Step down, because the kernel rejected the addresses. The peer claims as soon as it learns that."""
         core = self.core
         if core.role is Role.ACTIVE:
             core.health.report(REFUSED, True, core.now)
@@ -419,5 +422,5 @@ class Active:
                 Sentence("its kernel rejected the virtual IPs: %(reason)s", reason=event.reason), Phase.WAITING
             )
             core.passive.wait_until = core.now + RECLAIM_DELAY_S
-            # By then the peer has noticed, and has claimed if it can.
+            # By then the peer has noticed the failure, and has claimed the addresses if it can.
             core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.interval_s

@@ -15,7 +15,7 @@ from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType,
 if TYPE_CHECKING:
     from .core import Core
 
-#: An answer is waited for at most this long, s.
+#: Timeout for the arbiter's reply, s.
 REPLY_TIMEOUT_S = 1.0
 #: The active gateway asks after this much silence following the loss of a direct cable, s. The passive gateway probes
 #: first, so it asks later.
@@ -53,18 +53,18 @@ class Arbiter:
             carrier = self._carrier_at + CARRIER_LOSS_DELAY_S if self._carrier_at > core.peer_at else NEVER
             return min(carrier, core.peer_at + core.plan.timing.suspect_s)
         ask = NEVER if self._pending else self._asked_at + core.plan.timing.renew_s
-        return min(answer, ask, self._unproven_at() if self.use is ArbiterUse.REQUIRED else NEVER)
+        return min(answer, ask, self._proof_expires_at() if self.use is ArbiterUse.REQUIRED else NEVER)
 
     # Used by the roles ---------------------------------------------------------------------------------------
 
     def may_serve(self) -> bool | None:
-        """Return whether this gateway may serve although it does not hear the peer; None: it is being asked.
+        """Return whether this gateway may serve without hearing the peer; None while the arbiter is being asked.
 
         A passive gateway asks only once it may claim. Otherwise one missed heartbeat could depose a healthy peer.
         """
         if self.core.role is Role.PASSIVE and self.core.now < self.earliest_claim_at():
             return False
-        self._ask_if_due()
+        self._send_request_if_due()
         return self.verdict()
 
     def verdict(self) -> bool | None:
@@ -102,7 +102,7 @@ class Arbiter:
         return self.use is ArbiterUse.NONE or not self.is_isolated() or self.verdict() is True
 
     def has_recent_proof(self) -> bool:
-        """Return whether the addresses may be renewed: where it is required, only with a recent proof."""
+        """Return whether the addresses may be renewed. A required arbiter demands a recent proof of the role."""
         return self.use is not ArbiterUse.REQUIRED or self._unproven_s() <= self.core.plan.timing.proof_s
 
     def is_renewal_too_late(self) -> bool:
@@ -143,11 +143,11 @@ class Arbiter:
             self.echoed_at = max(self.echoed_at, echo_at)
 
     def forget_peer(self) -> None:
-        """Count a change of peer as a proof: the new peer knows no other term."""
+        """Count a change of peer as a proof of the role, because the new peer knows no other term."""
         self.echoed_at = self.core.now
 
     def on_carrier_lost(self) -> None:
-        """The carrier of a direct cable has gone: the peer's probe round begins now."""
+        """Record that a direct cable lost its carrier, which starts the peer's probe round."""
         self._carrier_at = self.core.now
 
     # Timers -------------------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ class Arbiter:
             self.leave()
 
     def leave(self) -> None:
-        """Return the grant: contact is back, or this gateway does not serve."""
+        """Give the arbiter's grant back, because contact is restored or this gateway does not serve."""
         self.reply = None
         self._pending = False
         if self._may_hold_grant:
@@ -182,7 +182,7 @@ class Arbiter:
                 Phase.WAITING,
                 (core.describe_silence(), *self.describe_reply()),
             )
-        elif self.use is ArbiterUse.REQUIRED and core.now >= self._unproven_at():
+        elif self.use is ArbiterUse.REQUIRED and core.now >= self._proof_expires_at():
             self.step_down_unproven()
 
     def step_down_unproven(self) -> None:
@@ -195,18 +195,18 @@ class Arbiter:
         )
 
     def _unproven_s(self) -> float:
-        return self.core.now - self._proven_at()
+        return self.core.now - self._last_proof_at()
 
-    def _proven_at(self) -> float:
+    def _last_proof_at(self) -> float:
         return max(self.echoed_at, self.granted_at)
 
-    def _unproven_at(self) -> float:
-        return self._proven_at() + self.core.plan.timing.proof_s + self.core.plan.timing.lease_s / 2
+    def _proof_expires_at(self) -> float:
+        return self._last_proof_at() + self.core.plan.timing.proof_s + self.core.plan.timing.lease_s / 2
 
     def _is_reply_fresh(self) -> bool:
         return self.core.now - self._reply_at <= self.core.plan.timing.proof_s
 
-    def _ask_if_due(self) -> None:
+    def _send_request_if_due(self) -> None:
         """Send a request if the last reply is too old, or if an active gateway's grant is due for renewal."""
         core = self.core
         if self.use is ArbiterUse.NONE or self._pending:

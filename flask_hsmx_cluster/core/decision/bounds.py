@@ -30,27 +30,27 @@ class Fault(Enum):
     """A fault of a settled cluster. It affects the active gateway unless noted."""
 
     POWER_OFF = "power_off"
-    POWER_OFF_DIRECT = "power_off_direct"  #: and the passive sees the carrier of a cable go
-    POWER_BLINK = "power_blink"  #: its machine is back before its silence was noticed
-    POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: its whole machine had stalled within the hour
-    AGENT_DEAD = "agent_dead"  #: killed or frozen; its kernel goes on
-    AGENT_THAWED = "agent_thawed"  #: frozen, and it resumes just when its lease has expired
+    POWER_OFF_DIRECT = "power_off_direct"  #: a power loss that the passive gateway sees as a lost carrier
+    POWER_BLINK = "power_blink"  #: the machine reboots before the peer notices its silence
+    POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: a power loss within an hour after a stall of the whole machine
+    AGENT_DEAD = "agent_dead"  #: the agent is killed or frozen; the kernel keeps running
+    AGENT_THAWED = "agent_thawed"  #: the agent is frozen, and resumes just when its lease has expired
     PAUSE = "pause"  #: the whole machine stalls, and resumes later
     LAN_CABLE = "lan_cable"
     DEAD_LAN = "dead_lan"  #: the carrier is up, nothing goes out, or nothing at all passes
-    DEAF_LAN = "deaf_lan"  #: the carrier is up, what it sends arrives, nothing comes in
-    REQUEST = "request"  #: an operator's failover, maintenance, a stop or a reboot in good order
-    RESTART = "restart"  #: its agent is restarted on purpose, and is back in time
-    RETURN = "return"  #: the peer is back after a failure, and is the preferred one
-    DATABASE = "database"  #: its PostgreSQL does not answer any more
-    CABLES = "cables"  #: the sync and the backup cable, or one direction of them
-    PASSIVE = "passive"  #: any of these at the passive gateway
-    BOOT_TOGETHER = "boot_together"  #: counted from when the agent of the later one starts
-    BOOT_ALONE = "boot_alone"  #: the same, and the peer is gone
-    SILENCED = "silenced"  #: every heartbeat is lost, guests and the wire's answers are not
-    TAKE_OVER = "take_over"  #: an operator ends the wait of the passive one, and the active one is alive after all
-    ISOLATION = "isolation"  #: nothing at all passes between the two, both reach guests
-    HEALED = "healed"  #: the end of the last three
+    DEAF_LAN = "deaf_lan"  #: the port has a carrier and sends, but receives nothing
+    REQUEST = "request"  #: a manual failover, maintenance, or a clean stop or reboot
+    RESTART = "restart"  #: the agent is restarted on purpose, and returns in time
+    RETURN = "return"  #: the preferred gateway returns after a failure
+    DATABASE = "database"  #: PostgreSQL stops answering
+    CABLES = "cables"  #: the sync and backup cables fail, in one direction or both
+    PASSIVE = "passive"  #: one of the faults above happens to the passive gateway
+    BOOT_TOGETHER = "boot_together"  #: both gateways boot; counted from the start of the later agent
+    BOOT_ALONE = "boot_alone"  #: one gateway boots while its peer is gone
+    SILENCED = "silenced"  #: all heartbeats are lost, but guest traffic and ARP answers pass
+    TAKE_OVER = "take_over"  #: an operator forces a takeover although the active gateway is alive
+    ISOLATION = "isolation"  #: nothing passes between the gateways, but both reach guests
+    HEALED = "healed"  #: contact is restored after one of the last three faults
 
 
 @dataclass(frozen=True)
@@ -74,13 +74,13 @@ class Site:
 
     @property
     def services_s(self) -> float:
-        """The longest wait for services and hooks, each time that they are waited for."""
+        """The timeout of each wait for services and hooks, s."""
         return min(SERVICES_TIMEOUT_S, self.timing.lease_s / 2) if self.services else 0.0
 
 
 @dataclass(frozen=True)
 class Step:
-    """A part of a bound.
+    """One waiting time that contributes to a :class:`Bound`.
 
     :param name: what is waited for.
     :param formula: how long, from the settings and the code's constants.
@@ -111,14 +111,14 @@ class Bound:
 # Steps ------------------------------------------------------------------------------------------------------
 
 
-def message(site: Site, times: int = 1) -> Step:
+def message_step(site: Site, times: int = 1) -> Step:
     one_s = site.message_s + site.late_s
     return Step(
         "message" if times == 1 else f"{times} messages", "each: transit time plus processing time", times * one_s
     )
 
 
-def repeated_message(offered: bool) -> Step:
+def repeated_message_step(offered: bool) -> Step:
     """The repetition of a message that was ignored because a later one overtook it on another path.
 
     :param offered: the outage has begun before the offer; else the grant alone can cost something.
@@ -128,11 +128,11 @@ def repeated_message(offered: bool) -> Step:
     return Step("repeated message", formula, HANDOVER_REPEAT_INTERVAL_S + grant_s if offered else grant_s)
 
 
-def silence(site: Site) -> Step:
+def silence_step(site: Site) -> Step:
     return Step("silence", "1.25 × heartbeat + 5 ms", site.timing.suspect_s)
 
 
-def carrier(site: Site) -> Step:
+def carrier_loss_step(site: Site) -> Step:
     return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
 
 
@@ -142,31 +142,31 @@ def last_probe_timeout_s(site: Site) -> float:
 
 
 def probing_s(site: Site) -> float:
-    """A whole probe round, the wait for its last answer included."""
+    """Return the duration of a probe round, including the wait for its last answer, s."""
     timing = site.timing
     return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
 
 
-def probing(site: Site) -> Step:
+def probe_round_step(site: Site) -> Step:
     return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probing_s(site))
 
 
 def claim_steps(site: Site) -> tuple[Step, ...]:
-    """The timeouts before the addresses are claimed."""
+    """Return the timeouts that can pass before the addresses are claimed."""
     data = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
     services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
 
 def release_steps(site: Site) -> tuple[Step, ...]:
-    """The timeouts of a handover before the addresses are released."""
+    """Return the timeouts that can pass in a handover before the addresses are released."""
     services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
     data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
-def unanswered(site: Site) -> Step:
-    """From the end of the lease in the kernel to a full probe round without an answer."""
+def lease_expiry_steps(site: Site) -> Step:
+    """Return the steps from the end of the lease in the kernel to the end of an unanswered probe round."""
     timing = site.timing
     seconds = (
         OVERDUE_PROBE_INTERVAL_S
@@ -177,17 +177,17 @@ def unanswered(site: Site) -> Step:
     return Step("probes after the lease", formula, seconds)
 
 
-def unseen(site: Site) -> Step:
+def unseen_address_step(site: Site) -> Step:
     seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
     return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
-def unseen_despite_heartbeats() -> Step:
+def unseen_despite_heartbeats_step() -> Step:
     seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
     return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
 
 
-def heartbeats(site: Site, times: int, why: str) -> Step:
+def heartbeat_intervals_step(site: Site, times: int, why: str) -> Step:
     return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.interval_s)
 
 
@@ -198,98 +198,113 @@ def unbounded_step(why: str) -> Step:
 # Bounds -----------------------------------------------------------------------------------------------------
 
 
-def _power_off(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF, (), (message(site), silence(site), probing(site), *claim_steps(site)))
+def _power_off_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.POWER_OFF, (), (message_step(site), silence_step(site), probe_round_step(site), *claim_steps(site))
+    )
 
 
-def _power_off_direct(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier(site), probing(site), *claim_steps(site)))
+def _power_off_direct_bound(site: Site) -> Bound:
+    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier_loss_step(site), probe_round_step(site), *claim_steps(site)))
 
 
-def _power_blink(site: Site) -> Bound:
-    """The rebooted gateway listens. Its peer probes the addresses and claims first."""
-    discovery = heartbeats(site, 4, "peer discovery")
-    none = (message(site), silence(site), probing(site), discovery, probing(site), *claim_steps(site))
+def _quick_reboot_bound(site: Site) -> Bound:
+    """Return the bound for a quick reboot: the rebooted gateway listens while its peer probes and claims."""
+    discovery = heartbeat_intervals_step(site, 4, "peer discovery")
+    none = (
+        message_step(site),
+        silence_step(site),
+        probe_round_step(site),
+        discovery,
+        probe_round_step(site),
+        *claim_steps(site),
+    )
     return Bound(Fault.POWER_BLINK, (), none)
 
 
-def _power_off_after_stall(site: Site) -> Bound:
-    patience_s = max(site.timing.lease_s, silence(site).seconds + probing_s(site))
+def _power_off_after_stall_bound(site: Site) -> Bound:
+    patience_s = max(site.timing.lease_s, silence_step(site).seconds + probing_s(site))
     patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
-    return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message(site), patience, *claim_steps(site)))
+    return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message_step(site), patience, *claim_steps(site)))
 
 
-def _agent_dead(site: Site) -> Bound:
-    return Bound(Fault.AGENT_DEAD, (), (message(site), unanswered(site), *claim_steps(site)))
+def _agent_dead_bound(site: Site) -> Bound:
+    return Bound(Fault.AGENT_DEAD, (), (message_step(site), lease_expiry_steps(site), *claim_steps(site)))
 
 
-def _agent_thawed(site: Site) -> Bound:
-    """The thawed gateway releases and listens. Its peer hears it again and waits."""
+def _agent_thawed_bound(site: Site) -> Bound:
+    """Return the bound for an agent that resumes after its lease: it releases, and the peer waits for it."""
     timing = site.timing
     none = (
-        unanswered(site),
+        lease_expiry_steps(site),
         Step(
             "listening again",
             "the longer of half a lease and 3 heartbeats",
             max(timing.lease_s / 2, 3 * timing.interval_s),
         ),
-        heartbeats(site, 4, "peer discovery"),
-        message(site, 2),
+        heartbeat_intervals_step(site, 4, "peer discovery"),
+        message_step(site, 2),
         *claim_steps(site),
     )
     return Bound(Fault.AGENT_THAWED, (), none)
 
 
-def _pause(site: Site) -> Bound:
+def _machine_pause_bound(site: Site) -> Bound:
     return Bound(
-        Fault.PAUSE, _split_brain_steps(site), (message(site), silence(site), probing(site), *claim_steps(site))
+        Fault.PAUSE,
+        _split_brain_steps(site),
+        (message_step(site), silence_step(site), probe_round_step(site), *claim_steps(site)),
     )
 
 
 def _split_brain_steps(site: Site) -> tuple[Step, ...]:
-    """Two gateways that are active and hear each other: one steps down at the peer's next message."""
-    return (heartbeats(site, 1, "next heartbeat"), message(site, 2))
+    """Return the steps that end a split-brain: one gateway steps down at the peer's next message."""
+    return (heartbeat_intervals_step(site, 1, "next heartbeat"), message_step(site, 2))
 
 
 def _handover_steps(site: Site) -> tuple[Step, ...]:
-    """A handover whose outage begins with the fault: offer, answer, grant."""
-    return (message(site, 3), repeated_message(True), *release_steps(site), *claim_steps(site))
+    """Return the steps of a handover whose outage begins with the fault: offer, answer, grant."""
+    return (message_step(site, 3), repeated_message_step(True), *release_steps(site), *claim_steps(site))
 
 
-def _lan_cable(site: Site) -> Bound:
-    return Bound(Fault.LAN_CABLE, (), (carrier(site), *_handover_steps(site)))
+def _lan_cable_bound(site: Site) -> Bound:
+    return Bound(Fault.LAN_CABLE, (), (carrier_loss_step(site), *_handover_steps(site)))
 
 
-def _dead_lan(site: Site) -> Bound:
-    reported = heartbeats(site, 2, "report and reaction")
-    return Bound(Fault.DEAD_LAN, (), (message(site, 2), unseen(site), reported, *_handover_steps(site)))
+def _dead_lan_bound(site: Site) -> Bound:
+    reported = heartbeat_intervals_step(site, 2, "report and reaction")
+    return Bound(
+        Fault.DEAD_LAN, (), (message_step(site, 2), unseen_address_step(site), reported, *_handover_steps(site))
+    )
 
 
-def _deaf_lan(site: Site) -> Bound:
-    reported = heartbeats(site, 2, "report and reaction")
-    return Bound(Fault.DEAF_LAN, (), (message(site, 2), unseen_despite_heartbeats(), reported, *_handover_steps(site)))
+def _deaf_lan_bound(site: Site) -> Bound:
+    reported = heartbeat_intervals_step(site, 2, "report and reaction")
+    return Bound(
+        Fault.DEAF_LAN, (), (message_step(site, 2), unseen_despite_heartbeats_step(), reported, *_handover_steps(site))
+    )
 
 
-def _planned_handover(fault: Fault) -> Callable[[Site], Bound]:
-    """A handover by an active gateway that serves until it releases the addresses."""
-    return lambda site: Bound(fault, (), (message(site), repeated_message(False), *claim_steps(site)))
+def _planned_handover_bound(fault: Fault) -> Callable[[Site], Bound]:
+    """Return the bound of a handover in which the active gateway serves until it releases."""
+    return lambda site: Bound(fault, (), (message_step(site), repeated_message_step(False), *claim_steps(site)))
 
 
-def _no_outage(fault: Fault) -> Callable[[Site], Bound]:
+def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
     return lambda site: Bound(fault, (), ())
 
 
-def _boot_together(site: Site) -> Bound:
+def _boot_together_bound(site: Site) -> Bound:
     none = (
         Step("listening", "start-up delay", site.timing.boot_hold_s),
-        heartbeats(site, 4, "peer discovery"),
-        message(site, 2),
+        heartbeat_intervals_step(site, 4, "peer discovery"),
+        message_step(site, 2),
         *claim_steps(site),
     )
-    return Bound(Fault.BOOT_TOGETHER, (message(site, 2),), none)
+    return Bound(Fault.BOOT_TOGETHER, (message_step(site, 2),), none)
 
 
-def _boot_alone(site: Site) -> Bound:
+def _boot_alone_bound(site: Site) -> Bound:
     timing = site.timing
     listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
     again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
@@ -298,55 +313,55 @@ def _boot_alone(site: Site) -> Bound:
     none = (
         Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
         Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
-        probing(site),
+        probe_round_step(site),
         *claim_steps(site),
     )
     return Bound(Fault.BOOT_ALONE, (), none)
 
 
-def _take_over(site: Site) -> Bound:
+def _forced_takeover_bound(site: Site) -> Bound:
     return Bound(Fault.TAKE_OVER, (unbounded_step("both serve until contact is restored"),), ())
 
 
-def _silenced(site: Site) -> Bound:
+def _heartbeats_lost_bound(site: Site) -> Bound:
     return Bound(Fault.SILENCED, (unbounded_step("both serve from two leases after the last heartbeat"),), ())
 
 
-def _isolation(site: Site) -> Bound:
+def _isolation_bound(site: Site) -> Bound:
     return Bound(Fault.ISOLATION, (unbounded_step("both serve, because each appears dead to the other"),), ())
 
 
-def _healed(site: Site) -> Bound:
+def _partition_healed_bound(site: Site) -> Bound:
     return Bound(Fault.HEALED, _split_brain_steps(site), ())
 
 
 BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
-    Fault.POWER_OFF: _power_off,
-    Fault.POWER_OFF_DIRECT: _power_off_direct,
-    Fault.POWER_BLINK: _power_blink,
-    Fault.POWER_OFF_AFTER_STALL: _power_off_after_stall,
-    Fault.AGENT_DEAD: _agent_dead,
-    Fault.AGENT_THAWED: _agent_thawed,
-    Fault.PAUSE: _pause,
-    Fault.LAN_CABLE: _lan_cable,
-    Fault.DEAD_LAN: _dead_lan,
-    Fault.DEAF_LAN: _deaf_lan,
-    Fault.REQUEST: _planned_handover(Fault.REQUEST),
-    Fault.RESTART: _no_outage(Fault.RESTART),
-    Fault.RETURN: _planned_handover(Fault.RETURN),
-    Fault.DATABASE: _planned_handover(Fault.DATABASE),
-    Fault.CABLES: _no_outage(Fault.CABLES),
-    Fault.PASSIVE: _no_outage(Fault.PASSIVE),
-    Fault.BOOT_TOGETHER: _boot_together,
-    Fault.BOOT_ALONE: _boot_alone,
-    Fault.SILENCED: _silenced,
-    Fault.TAKE_OVER: _take_over,
-    Fault.ISOLATION: _isolation,
-    Fault.HEALED: _healed,
+    Fault.POWER_OFF: _power_off_bound,
+    Fault.POWER_OFF_DIRECT: _power_off_direct_bound,
+    Fault.POWER_BLINK: _quick_reboot_bound,
+    Fault.POWER_OFF_AFTER_STALL: _power_off_after_stall_bound,
+    Fault.AGENT_DEAD: _agent_dead_bound,
+    Fault.AGENT_THAWED: _agent_thawed_bound,
+    Fault.PAUSE: _machine_pause_bound,
+    Fault.LAN_CABLE: _lan_cable_bound,
+    Fault.DEAD_LAN: _dead_lan_bound,
+    Fault.DEAF_LAN: _deaf_lan_bound,
+    Fault.REQUEST: _planned_handover_bound(Fault.REQUEST),
+    Fault.RESTART: _no_outage_bound(Fault.RESTART),
+    Fault.RETURN: _planned_handover_bound(Fault.RETURN),
+    Fault.DATABASE: _planned_handover_bound(Fault.DATABASE),
+    Fault.CABLES: _no_outage_bound(Fault.CABLES),
+    Fault.PASSIVE: _no_outage_bound(Fault.PASSIVE),
+    Fault.BOOT_TOGETHER: _boot_together_bound,
+    Fault.BOOT_ALONE: _boot_alone_bound,
+    Fault.SILENCED: _heartbeats_lost_bound,
+    Fault.TAKE_OVER: _forced_takeover_bound,
+    Fault.ISOLATION: _isolation_bound,
+    Fault.HEALED: _partition_healed_bound,
 }
 
 
-#: A gateway claims because it hears nothing, and asks an arbiter first.
+#: The faults in which a gateway claims because the peer is silent, and asks the arbiter first.
 _CLAIMED_UNHEARD = frozenset(
     {
         Fault.POWER_OFF,
@@ -372,7 +387,7 @@ def bound(fault: Fault, site: Site) -> Bound:
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
         return replace(base, none=(*base.none, answer, *((proof,) if required else ())))
-    if base.two_s == NEVER:  # an operator's takeover asks nobody before
+    if base.two_s == NEVER:  # a forced takeover does not ask the arbiter first
         return replace(base, two=() if required and fault is not Fault.TAKE_OVER else (answer,))
     return base
 

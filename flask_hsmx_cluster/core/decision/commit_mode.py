@@ -56,7 +56,7 @@ class DatabaseState:
         core = self.core
         silent = self._may_wait and core.peer_at is not None and core.now - core.peer_at >= self._silence_timeout_s()
         if silent and not self._is_peer_restarting():
-            self._degrade(core.describe_silence())
+            self._enter_degraded_mode(core.describe_silence())
         self.switch_to_async_if_due()
 
     def on_follower_report(self, event: FollowerSeen) -> None:
@@ -66,7 +66,7 @@ class DatabaseState:
             return
         self.caught_up = event.caught_up
         lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
-        if self._refused or lost:  # retry only now: a full disk keeps refusing
+        if self._refused or lost:  # retry no earlier, because a full disk would refuse again
             self._requested_mode = None
             self._refused = False
         if not core.plan.synchronous:
@@ -84,7 +84,7 @@ class DatabaseState:
             if self._lost_since is None:
                 self._lost_since = core.now
             if self._may_wait and core.now - self._lost_since >= DEGRADE_AFTER_S:
-                self._degrade(
+                self._enter_degraded_mode(
                     Sentence("its database is too slow")
                     if event.streaming
                     else Sentence("its database is not replicating")
@@ -99,7 +99,7 @@ class DatabaseState:
         if on is None:
             self._refused = True
             return
-        if self._requested_mode in (on, None):  # else a later request is under way
+        if self._requested_mode in (on, None):  # otherwise a later request is pending
             self._requested_mode = None
         self._released = not on
         self._may_wait = on or self._requested_mode is True
@@ -126,7 +126,7 @@ class DatabaseState:
             details = (Sentence("writes were confirmed by this gateway only for %(seconds)s s", seconds=seconds),)
         core.log_event("synchronous", "info", Sentence("Every write is confirmed by both gateways"), details)
 
-    def _degrade(self, why: str) -> None:
+    def _enter_degraded_mode(self, why: str) -> None:
         if self._requested_mode is False:
             return
         self._announce_degraded(why)

@@ -49,7 +49,7 @@ CLONE_TIMEOUT_S = 5.0
 CLAIM_RETRY_INTERVAL_S = 60.0
 
 
-@dataclass(slots=True)  # each heartbeat reads its fields hundreds of times
+@dataclass(slots=True)  # slots are faster, and each heartbeat reads the fields hundreds of times
 class Core:
     """The decision state of one cluster member. ``began`` is the boot time at its start, s."""
 
@@ -75,7 +75,7 @@ class Core:
     now: float = 0.0
     served_since: float = 0.0
     peer_was_active: bool = False
-    peer_synchronous: bool | None = None  #: as an active peer last reported; None: never
+    peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported; None if it never did
     behind: bool = False  #: the data may be older than the peer's
     contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
     heartbeat_due: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
@@ -143,7 +143,7 @@ class Core:
         else:
             self.compatible_revisions = {plan.revision}
             self.reset_probe_counts()
-            if (probing := self.passive.probing) is not None:  # it probed the old addresses
+            if (probing := self.passive.probing) is not None:  # the probe round used the old addresses
                 probing.sent = 0
                 probing.started = now
                 probing.next_at = now
@@ -209,7 +209,7 @@ class Core:
         return self._drain()
 
     def wake(self, now: float) -> list[Effect]:
-        """Do what is due. Call it at :meth:`deadline`, and after each batch of events."""
+        """Run the timers that are due. Call this at :meth:`deadline`, and after each batch of events."""
         if self.restart.over:
             return []
         self.now = max(self.now, now)
@@ -225,7 +225,7 @@ class Core:
             if self.role is Role.ACTIVE:
                 self.active.renew_before_heartbeat()
             self._beats += 1
-            self.emit(Send(MessageType.BEAT, self._beat_paths()))
+            self.emit(Send(MessageType.BEAT, self._select_heartbeat_paths()))
         if self.now >= self.takeover.timeout_at:
             self.takeover.on_timeout()
         if self.plan.data:
@@ -316,24 +316,26 @@ class Core:
             maintenance=self.maintenance,
             served=self.role is Role.ACTIVE and self.has_served_guests(),
             synchronous=self.data.commits_wait_for_peer(),
-            spread=kind is MessageType.BEAT and bool(self._beat_paths()),
+            spread=kind is MessageType.BEAT and bool(self._select_heartbeat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
             position=int(not self.behind),
             revision=self.plan.revision,
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
-            ports=tuple([self._port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]),
+            ports=tuple(
+                [self._build_port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]
+            ),
         )
 
-    def _port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
+    def _build_port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
         passive = self.role is Role.PASSIVE
         heard_at = port.peer_heard_at
         return PortReport(
             info.mac if info else bytes(6),
             port.carrier,
             holds,
-            port.strangers(self.now),
+            port.hears_other_hosts(self.now),
             peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
             unseen=passive and self.passive.is_address_unseen(port),
             answered=passive and (port.answered_at or -NEVER) >= self.since,
@@ -357,7 +359,7 @@ class Core:
             self._peer_asked_at = self.now
             self.emit(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
-            return  # the path works, but this is a copy, or a guest has delayed it and its sender may be dead
+            return  # the path works, but the message is a duplicate or was delayed, so its sender may be dead
         if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
             self.stalls.record_silence(self.now - self.peer_at)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
@@ -505,7 +507,7 @@ class Core:
         self.renewed_at = None
         if term != self.start.adopt:
             self.preference.on_term_started(motive)
-        self.active.stop_renewing()  # until the addresses are claimed
+        self.active.stop_renewing()  # renewals start only when the addresses are claimed
         # A hold lasts a whole lease, and no service outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
         self.send(MessageType.BEAT)
@@ -559,7 +561,7 @@ class Core:
         if self._next_beat - self.now < interval_s / 2:
             self._next_beat = self.now - interval_s / 100
 
-    def _beat_paths(self) -> tuple[str, ...]:
+    def _select_heartbeat_paths(self) -> tuple[str, ...]:
         """Return the paths of the present heartbeat: half of them in turn while each is heard, else all (empty).
 
         A peer that sends probes is missing our heartbeats, so it gets them on every path.
@@ -590,11 +592,11 @@ class Core:
         return recent and not self.peer_lost
 
     def peer_mac(self, name: str) -> bytes:
-        """Return the peer's MAC on a port: as it signed it, or as it was last known; b"" if never."""
+        """Return the peer's MAC on a port: the signed one, else the last known one, else b""."""
         index = self.plan.ports.index(name)
         if index < len(reports := self.peer_ports()):
             return reports[index].mac
-        if signed := self.ports[name].signed_mac:  # the plan's is as old as the settings
+        if signed := self.ports[name].signed_mac:  # the MAC in the plan is as old as the settings
             return signed
         return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
 
@@ -612,7 +614,7 @@ class Core:
         """Return how many consecutive unanswered probes count as silence."""
         to_guests = [path for path in self.paths.values() if path.path.port in self.plan.ports]
         lost = max((path.loss_percent(self.plan.timing.interval_s) for path in to_guests), default=0.0) / 100
-        return tables.questions(lost, self.plan.timing.round_probes)
+        return tables.required_probe_count(lost, self.plan.timing.round_probes)
 
     def describe_silence(self) -> str:
         if self.peer_at is None:

@@ -19,11 +19,11 @@ class Heard:
 
     path: str
     beat: Heartbeat
-    #: round trip measured with it, s, or None
+    #: the round-trip time measured with this message, s, or None
     rtt_s: float | None = None
-    #: it, or a later message, was heard before on another path: only the path's evidence counts
+    #: this or a later message already arrived on another path, so it only proves that its path works
     stale: bool = False
-    #: when the message of ours that it echoes was sent, boot time in s, or None
+    #: send time of our message that the peer echoes, boot time in s, or None
     echo_at: float | None = None
 
 
@@ -37,7 +37,7 @@ class Carrier:
 
 @dataclass(slots=True)
 class AddressSeen:
-    """Somebody else used a virtual IP as its own on a port: an ARP or neighbour-discovery frame."""
+    """Another machine used a virtual IP as its own on a port, in an ARP or neighbour-discovery frame."""
 
     port: str
     mac: bytes
@@ -46,7 +46,7 @@ class AddressSeen:
 
 @dataclass(slots=True)
 class OtherHostSeen:
-    """A frame of neither gateway was heard on a virtual-IP port."""
+    """A frame from a third host arrived on a virtual-IP port."""
 
     port: str
     mac: bytes
@@ -68,7 +68,7 @@ class ProbeNotSent:
 
 @dataclass(slots=True)
 class HealthReport:
-    """A check's present result. Recomputed each time, never accumulated."""
+    """The current result of a health check. It replaces the previous result."""
 
     cause: Cause
     bad: bool
@@ -87,14 +87,14 @@ class Renewed:
 
 @dataclass(slots=True)
 class Refused:
-    """The kernel took none of the addresses that were claimed."""
+    """The kernel rejected all claimed addresses."""
 
     reason: str
 
 
 @dataclass(slots=True)
 class FailoverRequested:
-    """The active is asked to hand over.
+    """The active gateway is asked to hand its role over.
 
     :param forced: also if the peer lacks the last writes.
     """
@@ -105,7 +105,7 @@ class FailoverRequested:
 
 @dataclass(slots=True)
 class TakeOverRequested:
-    """An operator ends a hold or a wait of the passive gateway: it is to claim, whatever the peer does.
+    """An operator forces the waiting passive gateway to claim, whatever the peer does.
 
     :param by: the operator, as shown in the event log.
     """
@@ -134,21 +134,21 @@ class SettingsExpected:
 
 @dataclass(slots=True)
 class MaintenanceSet:
-    """An operator (or the end of its time) switched maintenance."""
+    """Maintenance was switched on or off, by an operator or by its timeout."""
 
     on: bool
 
 
 @dataclass(slots=True)
 class TermsReserved:
-    """Counters up to and including ``upto`` are on disk."""
+    """Term counters up to and including ``upto`` are reserved on disk."""
 
     upto: int
 
 
 @dataclass(slots=True)
 class DataPromoted:
-    """The database answers :class:`PromoteData`."""
+    """The database's reply to a request to become writable (:class:`PromoteData`)."""
 
     term: Term
     ok: bool
@@ -157,14 +157,14 @@ class DataPromoted:
 
 @dataclass(slots=True)
 class DataKept:
-    """The database answers :class:`KeepData`."""
+    """The database's reply to a request to extend its write lease (:class:`KeepData`)."""
 
     ok: bool
 
 
 @dataclass(slots=True)
 class DataYielded:
-    """The database answers :class:`YieldData`; not ok: it is unsure whether the peer has everything."""
+    """The database's reply to :class:`YieldData`. If it is not ok, the peer may lack some writes."""
 
     ok: bool
     text: str = ""
@@ -172,10 +172,10 @@ class DataYielded:
 
 @dataclass(slots=True)
 class FollowerSeen:
-    """How the passive gateway's database follows.
+    """The replication state of the passive gateway's database.
 
-    :param streaming: it is connected.
-    :param caught_up: it has confirmed what had been written a moment ago.
+    :param streaming: the follower is connected.
+    :param caught_up: the follower has confirmed the writes of a moment ago.
     """
 
     streaming: bool
@@ -191,14 +191,14 @@ class SynchronousSet:
 
 @dataclass(slots=True)
 class CommitSeen:
-    """A test commit has ended after :class:`SetSynchronous` asked for waiting; ``waited``: until the peer had it."""
+    """A test commit in synchronous mode has ended. ``waited`` says whether it waited for the peer."""
 
     waited: bool
 
 
 @dataclass(slots=True)
 class ServicesReady:
-    """The services worker answers :class:`PrepareServices`, or (``retired``) to :class:`RetireServices`."""
+    """The services worker has finished :class:`PrepareServices` or, if ``retired``, :class:`RetireServices`."""
 
     term: Term
     retired: bool
@@ -206,7 +206,7 @@ class ServicesReady:
 
 @dataclass(slots=True)
 class ArbiterAnswered:
-    """The arbiter answers :class:`AskArbiter`, or does not.
+    """The result of :class:`AskArbiter`, which may be a timeout.
 
     :param turn: number of the request.
     :param at: when it was sent, boot time in s.
@@ -303,7 +303,7 @@ class Announce:
 
 @dataclass(slots=True)
 class ReserveTerms:
-    """Write to disk that counters up to ``upto`` are this run's; answered by :class:`TermsReserved`."""
+    """Reserve the term counters up to ``upto`` on disk; answered by :class:`TermsReserved`."""
 
     upto: int
 
@@ -335,12 +335,12 @@ class YieldData:
 
 @dataclass(slots=True)
 class DemoteData:
-    """Make the database read-only, whatever becomes of transactions that are under way."""
+    """Make the database read-only, regardless of open transactions."""
 
 
 @dataclass(slots=True)
 class SetSynchronous:
-    """Let commits wait for the peer, or no longer; answered by :class:`SynchronousSet`."""
+    """Switch synchronous commits on or off; answered by :class:`SynchronousSet`."""
 
     on: bool
 
@@ -381,7 +381,7 @@ class LeaveArbiter:
 
 @dataclass(slots=True)
 class Note:
-    """A decision or an observation, in plain words, with its evidence."""
+    """An entry for the event log: a decision or an observation, with its evidence."""
 
     kind: str
     severity: Severity

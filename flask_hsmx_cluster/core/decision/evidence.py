@@ -22,7 +22,7 @@ MAX_TRAFFIC_AGE_S = 60.0
 LOSS_WINDOW = 50
 #: A conflicting MAC is shown this long after it was last seen, s.
 MAX_CONFLICT_AGE_S = 30.0
-#: The peer may send frames with its former MAC for so long, s: they are built beforehand, and new ones take a while.
+#: The peer may use its former MAC for this long, s, because its frames are prebuilt and rebuilding takes time.
 FORMER_MAC_GRACE_S = 10.0
 #: A port is not cut off if it heard other hosts this long after the peer, and this recently, s.
 CUT_OFF_MARGIN_S = 0.1
@@ -38,7 +38,7 @@ REPROBE_DELAY_S = 0.6
 DEAF_PORT_LEAD_S = 1.25
 #: Regular probes of the virtual IP that must stay unanswered before it counts as unseen (0.5 s apart).
 UNSEEN_PROBES = 3
-#: The same where the peer's heartbeats still arrive on that port: a lossy network is not a dead one.
+#: The number of unanswered probes if the peer's heartbeats still arrive on the port: the network may only be lossy.
 UNSEEN_PROBES_ALIVE = 20
 
 
@@ -51,7 +51,8 @@ class Neighbours:
 
     def __init__(self) -> None:
         self._known: OrderedDict[bytes, None] = OrderedDict()
-        self._newcomers: OrderedDict[bytes, float] = OrderedDict()  #: and when each was first heard, boot time in s
+        #: When each new host was first heard, boot time in s.
+        self._newcomers: OrderedDict[bytes, float] = OrderedDict()
         self._peer_at: float | None = None
         self._contact_s = 0.0  #: total time of contact with the peer on this port
         self._settled = False
@@ -128,7 +129,7 @@ class PathEvidence:
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
-        """Note a message.
+        """Record a message that arrived on this path.
 
         :param every: intervals between regular heartbeats on this path; 0 for other messages.
         """
@@ -171,14 +172,14 @@ class PortEvidence:
     carrier_since: float = 0.0
     #: the peer answered for the virtual IP here
     answered_at: float | None = None
-    #: a message of the peer arrived here, and it says that it hears ours
+    #: when a message of the peer arrived here that confirms that it hears ours
     both_ways_at: float | None = None
-    #: any message of the peer arrived here: of the Ethernet path, or of a UDP path over this port
+    #: when any message of the peer arrived on this port, by Ethernet or UDP
     peer_heard_at: float | None = None
     stranger_at: float | None = None
     neighbours: Neighbours = field(default_factory=Neighbours)
     neighbour_at: float | None = None  #: when a neighbour was last heard
-    #: the MAC that the peer signed last, the one before, and when that changed
+    #: the peer's last signed MAC, its previous MAC, and the time of the change
     signed_mac: bytes = b""
     former_mac: bytes = b""
     mac_changed_at: float = float("-inf")
@@ -190,15 +191,15 @@ class PortEvidence:
     probed_at: float | None = None
     #: probes sent since the peer last answered
     unanswered: int = 0
-    #: the first frame of anybody else since the virtual IP fell silent here
+    #: when another host was first heard after the virtual IP fell silent here
     heard_since: float | None = None
-    #: others were heard here while the peer was not
+    #: when other hosts were heard here while the peer was not
     cut_off_at: float = float("-inf")
     #: a probe could not be sent
     probe_unsent_at: float = float("-inf")
 
     def set_carrier(self, up: bool, now: float) -> None:
-        """Note the carrier. A port that has just come up has proved nothing yet."""
+        """Record the carrier. A port that has just come up provides no evidence yet."""
         if up != self.carrier:
             self.carrier = up
             self.carrier_since = now
@@ -251,15 +252,15 @@ class PortEvidence:
             self.neighbour_at = now
         self.record_traffic(now)
 
-    def strangers(self, now: float) -> bool:
-        """Return whether others than the peer were heard here since the carrier came up, and lately."""
+    def hears_other_hosts(self, now: float) -> bool:
+        """Return whether third hosts were heard on this port recently, and since its carrier came up."""
         return self._is_recent(self.stranger_at, now)
 
     def _is_recent(self, at: float | None, now: float) -> bool:
         return at is not None and at >= self.carrier_since and now - at <= MAX_TRAFFIC_AGE_S
 
     def hears_neighbours_but_not_peer(self, now: float, silent_s: float) -> bool:
-        """Return whether neighbours are heard here, and the peer was not for so long before that.
+        """Return whether neighbours were still heard on this port well after the peer fell silent.
 
         The fault is then at the peer's port.
         """
@@ -281,7 +282,7 @@ class PortEvidence:
             self.cut_off_at = now
 
     def peer_was_cut_off(self, now: float, interval_s: float) -> bool:
-        """Return whether the peer's end is broken, or was until a moment ago."""
+        """Return whether the peer's port is cut off from this network, or was until a moment ago."""
         return now - self.cut_off_at < 3 * interval_s + RECOVERY_S
 
     def record_traffic(self, now: float) -> None:
@@ -290,18 +291,18 @@ class PortEvidence:
             self.heard_since = now
 
     def was_probed_since_traffic(self, now: float) -> bool:
-        """Return whether others were heard here after the virtual IP had fallen silent, and it was probed since."""
+        """Return whether the silent virtual IP was probed again after other hosts were heard here."""
         return self.heard_since is not None and now - self.heard_since >= REPROBE_DELAY_S
 
     def passes_traffic(self) -> bool:
-        """Return whether a frame of anybody else has come in since the carrier came up."""
+        """Return whether this port has received any frame since its carrier came up."""
         latest = max(
             (at for at in (self.stranger_at, self.peer_heard_at, self.answered_at) if at is not None), default=None
         )
         return self.carrier and latest is not None and latest >= self.carrier_since
 
     def is_silence_evidence(self, cold: bool) -> bool:
-        """Return whether silence here is evidence (hard case ``blind_port``).
+        """Return whether silence on this port proves that the peer is gone (hard case ``blind_port``).
 
         :param cold: the peer was never heard as active since this agent started.
         """
@@ -313,7 +314,9 @@ class PortEvidence:
         return any(at is not None and at >= self.carrier_since for at in proofs)
 
     def may_be_deaf(self, peer_at: float) -> bool:
-        """Return whether the virtual IP was silent here before the peer was, and nobody else was heard since.
+        """Return whether this port may receive nothing.
+
+        That is so if the virtual IP fell silent here before the peer did, and no other host was heard since.
 
         :param peer_at: when the peer was heard last, on any path.
         """

@@ -73,7 +73,7 @@ class Failback:
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
                 peer=core.plan.peer_name,
-                causes=tables.in_words(causes, core.plan),
+                causes=tables.describe_causes(causes, core.plan),
             )
         if core.plan.data and not (core.data.commits_wait_for_peer() if core.plan.synchronous else core.data.caught_up):
             return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
@@ -113,7 +113,7 @@ class Failback:
             self.failed += 1
 
     def on_setting_changed(self) -> None:
-        """Reset after a change of the setting."""
+        """Reset the failback state after the preferred gateway or its delay has changed."""
         self.asked = False
         self.failed = 0
         self._healthy_since = None

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
 #: The peer is absent from a port after this many intervals. A path may carry only every second heartbeat.
 MISSED_BEATS = 2.5
-#: The peer's kernel answers with a new MAC before its agent signs it; version 0.1 takes up to so long, s.
+#: The peer's kernel uses a new MAC before its agent signs it. Version 0.1 takes up to this long to sign, s.
 MAC_SIGNING_TIMEOUT_S = 3.0
 #: Unsigned MACs kept per port. One is enough for an alarm, and a guest can forge any number.
 MAX_UNSIGNED = 8
@@ -156,13 +156,13 @@ class PortMonitor:
         return frozenset(
             Cause(CauseKind.UNSEEN, index)
             for index, port in enumerate(self.core.ports.values())
-            if index < len(reports) and reports[index].strangers and not port.strangers(self.core.now)
+            if index < len(reports) and reports[index].strangers and not port.hears_other_hosts(self.core.now)
         )
 
     def peer_dead_ports(self) -> list[str]:
-        """Return the ports on which guests could not reach the peer, which cannot know it."""
+        """Return the ports on which guests could not reach the peer. The peer cannot detect that itself."""
         core = self.core
-        down_s = core.plan.timing.path_down_s  # a silence that no loss explains
+        down_s = core.plan.timing.path_down_s  # packet loss cannot explain so long a silence
         return [name for name, port in core.ports.items() if port.hears_neighbours_but_not_peer(core.now, down_s)]
 
     def peer_causes(self) -> frozenset[Cause]:
@@ -183,7 +183,7 @@ class StallTracker:
     def __init__(self, core: Core) -> None:
         self.core = core
         self.longest_s = 0.0
-        self.at = -NEVER  #: when one was seen last, boot time in s
+        self.at = -NEVER  #: when the last stall was seen, boot time in s
         self._expects_settings_until = -NEVER
 
     def dead_time_s(self) -> float:

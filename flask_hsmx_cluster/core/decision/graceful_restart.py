@@ -37,13 +37,13 @@ def reported_lease_s(beat: Heartbeat) -> float:
 
 
 class Restart:
-    """This gateway's restart, and the peer's."""
+    """Tracks a planned restart of this gateway's agent, and of the peer's agent."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
         #: how long the new process may take, s; 0 if no restart is under way here
         self.within_s = 0.0
-        #: the peer has said that it waits
+        #: the peer has confirmed that it waits for the restart
         self.agreed = False
         #: the shutdown notice is sent; this process does nothing more
         self.over = False
@@ -148,7 +148,7 @@ class Restart:
         return max(0.0, renewed_at + lease_s - self.core.now)
 
     def end(self) -> None:
-        """Reset after a failed attempt."""
+        """Reset the restart state after a failed attempt."""
         if not self.over:
             self.within_s = 0.0
             self.agreed = False
@@ -174,7 +174,7 @@ class Restart:
             self.peer_until = -NEVER  # the restart was aborted, or is over
         if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
             return False
-        core.passive.peer_lease_until = self.peer_until  # the offer's was longer
+        core.passive.peer_lease_until = self.peer_until  # the offer announced a longer absence
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.log_event(
                 "peer_restarts",

@@ -9,7 +9,7 @@ from .model import WEIGHTS, Cause, CauseKind
 
 #: A cause must have been gone this long before it counts as gone, s.
 RECOVERY_PERIOD_S = 5.0
-#: PostgreSQL is restarted by every upgrade of it. It moves the role only if it is away for this long, s.
+#: Every upgrade restarts PostgreSQL, so only an outage of this length causes a failover, s.
 DATABASE_GRACE_S = 10.0
 #: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
 MIN_FAILOVER_INTERVAL_S = 60.0
@@ -36,7 +36,7 @@ class Health:
             self._good_since.pop(cause)
 
     def is_recovering(self, cause: Cause) -> bool:
-        """Return whether a cause counts only because it has not been gone for long enough."""
+        """Return whether a fault has ended, but still counts because its recovery period is not over."""
         return cause in self._good_since
 
     def restarting_causes(self, now: float) -> frozenset[Cause]:
@@ -74,7 +74,7 @@ class FailoverDamping:
         self._uncured_until = self.not_before if self.wait_s < MAX_FAILOVER_INTERVAL_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
-        """Reset after an operator's failover. The causes present at that time do not move the role back."""
+        """Reset the damping after a manual failover. Faults that exist at that time do not move the role back."""
         self.wait_s = 0.0
         self.not_before = float("-inf")
         self.uncured = common_causes(causes)
@@ -91,12 +91,12 @@ class FailoverDamping:
         return frozenset(cause for cause in self.uncured if cause.kind is not CauseKind.UNSEEN)
 
     def allows(self, now: float, causes: Collection[Cause] = ()) -> bool:
-        """Return whether the role may move for these causes now."""
+        """Return whether these faults may cause a failover now."""
         return now >= self.not_before or _max_weight(causes) > self._last
 
 
 def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
-    """Return the causes that may be the network's or the settings' fault, hence the peer's, too.
+    """Return the faults that the network or the settings may cause, so that the peer may have them too.
 
     A failover may not help then, and must not be repeated back and forth.
     """
@@ -105,5 +105,5 @@ def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
 
 
 def _max_weight(causes: Collection[Cause]) -> int:
-    """Return the weight of the gravest cause. One cable may be the reason of several."""
+    """Return the weight of the most severe fault. One cable can cause several faults."""
     return max((WEIGHTS[cause.kind] for cause in causes), default=0)

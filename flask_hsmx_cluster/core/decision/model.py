@@ -12,11 +12,11 @@ from typing import NamedTuple, Protocol
 
 from ..i18n.sentence import Sentence
 
-#: A renewal may reach the kernel so much later than it was decided, s.
+#: Longest delay between the decision to renew and the renewal in the kernel, s.
 RENEWAL_LATE_S = 0.15
 #: A time that never comes, s.
 NEVER = float("inf")
-#: Why a gateway is passive until it has heard anything.
+#: The reason shown for the passive role until the gateway has heard its peer.
 JUST_STARTED = Sentence("has just started")
 
 
@@ -28,10 +28,10 @@ def kernel_late_s(lease_s: float) -> float:
     at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), then to a slot of the timer wheel. Slots grow with the lease.
     """
     if lease_s <= 13:
-        return 1.1  # the pause, and a slot of 80 ms at 100 Hz
+        return 1.1  # the timer's 1 s pause, plus a timer-wheel slot of 80 ms at 100 Hz
     if lease_s <= 32:
-        return 2.3  # a slot of 2.05 s at 250 Hz
-    return 5.4  # a slot of 5.12 s at 100 Hz
+        return 2.3  # a timer-wheel slot is 2.05 s at 250 Hz
+    return 5.4  # a timer-wheel slot is 5.12 s at 100 Hz
 
 
 def grace_s(lease_s: float) -> float:
@@ -50,11 +50,11 @@ class Phase(IntEnum):
     """A gateway's state within its role; shown on the page, never sent."""
 
     LISTENING = 1  #: just started: listens before its first claim
-    FOLLOWING = 2  #: passive, hears the active
+    FOLLOWING = 2  #: passive, and hears the active gateway
     SUSPECTING = 3  #: all paths silent, a probe round is under way
     HOLDING = 4  #: heartbeats are gone, but the peer's kernel still answers on the virtual IP
     WAITING = 5  #: would claim, but a gate (blind port, maintenance, references) postpones it
-    LEADING = 6  #: active
+    LEADING = 6  #: active, and serves the addresses
 
 
 class MessageType(IntEnum):
@@ -63,20 +63,20 @@ class MessageType(IntEnum):
     BEAT = 1  #: the regular heartbeat
     PROBE = 2  #: asks for an answer at once
     ANSWER = 3  #: answers a probe
-    OFFER = 4  #: the active asks: may I hand over to you?
-    READY = 5  #: the passive's answer: yes
-    NOT_READY = 6  #: the passive's answer: no
-    GRANT = 7  #: the addresses are released; take them
+    OFFER = 4  #: the active gateway offers its role to the peer
+    READY = 5  #: the passive gateway accepts the offer
+    NOT_READY = 6  #: the passive gateway rejects the offer
+    GRANT = 7  #: the sender has released the addresses, and the peer may claim them
     BYE = 8  #: this agent is about to stop
 
 
 class HandoverReason(IntEnum):
     """Why a role is handed over."""
 
-    REQUEST = 1  #: an operator asked for it
-    HEALTH = 2  #: the passive is healthier
-    STOP = 3  #: the active's agent is about to stop
-    MAINTENANCE = 4  #: the active goes into maintenance
+    REQUEST = 1  #: an operator requested the handover
+    HEALTH = 2  #: the passive gateway is healthier
+    STOP = 3  #: the active gateway's agent is about to stop
+    MAINTENANCE = 4  #: the active gateway enters maintenance
     RESTART = 5  #: not handed over: the active's agent is restarted, and its addresses stay leased meanwhile
     PREFERRED = 6  #: the passive is the preferred gateway, and has been well for long enough
 
@@ -85,8 +85,8 @@ class ArbiterUse(IntEnum):
     """Whether a gateway asks an arbiter when it does not hear the peer."""
 
     NONE = 0
-    ASKED = 1  #: if it does not answer, gateways decide as if there were none
-    REQUIRED = 2  #: if it does not answer, nobody serves
+    ASKED = 1  #: if the arbiter does not answer, the gateways decide without it
+    REQUIRED = 2  #: if the arbiter does not answer, neither gateway serves alone
 
 
 class ArbiterReply(IntEnum):
@@ -94,19 +94,19 @@ class ArbiterReply(IntEnum):
 
     GRANTED = 1
     DENIED = 2  #: the peer holds the grant
-    SILENT = 3  #: no answer, or none that can be used
+    SILENT = 3  #: the arbiter gave no usable answer
 
 
 class CauseKind(IntEnum):
     """Kinds of health faults. Higher :data:`WEIGHTS` weigh more."""
 
     NO_CARRIER = 1
-    UNSEEN = 2  #: the peer hears strangers on the port, but not our virtual IP
+    UNSEEN = 2  #: the peer hears other hosts on the port, but not our virtual IP
     NO_REFERENCE = 3
     DATABASE = 4
     DISK = 5
-    SERVICE = 6  #: a check of the host's, by its number
-    REFUSED = 7  #: its kernel refuses a virtual IP
+    SERVICE = 6  #: a health check of the host application fails
+    REFUSED = 7  #: the kernel rejects a virtual IP
     ENSLAVED = 8  #: the port is part of a bridge or a bond
     UNREACHABLE = 9  #: the addresses are on the port, and guests get no answer; only an active gateway can tell
     NO_UPLINK = 10  #: a test packet from the guests' network fails here, and not on the peer
@@ -177,14 +177,14 @@ class PortReport(NamedTuple):
 
 
 class PortInfo(Protocol):
-    """The part of a :class:`PortReport` that the agent knows, and the decision core only passes on."""
+    """The part of a :class:`PortReport` that the agent supplies and the decision core only forwards."""
 
     mac: bytes
     replies: bool
     mute: bool
 
 
-@dataclass(slots=True)  # never changed, but a frozen one is slow to build
+@dataclass(slots=True)  # never modified, but not frozen, because frozen dataclasses are slow to create
 class Heartbeat:
     """The authenticated content of one heartbeat.
 
@@ -236,10 +236,10 @@ class Timing:
     suspect_s: float = field(init=False)
     renew_s: float = field(init=False)  #: period of lease renewals
     path_down_s: float = field(init=False)  #: silence after which one path is shown as down while others work
-    late_s: float = field(init=False)  #: a loop that woke this much later than it asked for trusts none of its timers
+    late_s: float = field(init=False)  #: a loop that wakes this late counts as stalled, and distrusts its timers
 
     def __post_init__(self) -> None:
-        derive = partial(object.__setattr__, self)  # fields, because each heartbeat reads them many times
+        derive = partial(object.__setattr__, self)  # stored as fields, because each heartbeat reads them many times
         derive("suspect_s", self.interval_s * 1.25 + 0.005)
         derive("renew_s", self.lease_s / 4)
         derive("path_down_s", max(10 * self.interval_s, 1.0))
@@ -247,12 +247,12 @@ class Timing:
 
     @property
     def proof_s(self) -> float:
-        """How long an active gateway renews after the last proof that it may, where an arbiter is required."""
+        """How long an active gateway keeps renewing after its role was last confirmed, with a required arbiter."""
         return max(self.lease_s / 2, 8 * self.interval_s)
 
     @property
     def give_up_s(self) -> float:
-        """Time after that proof by which its addresses are gone, even if its agent is dead or frozen."""
+        """How long after the last confirmation of its role a gateway's addresses are gone, even with a dead agent."""
         return self.proof_s + self.lease_s + grace_s(self.lease_s)
 
 
@@ -306,7 +306,7 @@ class Plan:
 
 @dataclass(frozen=True)
 class Start:
-    """How this agent comes up.
+    """The initial conditions of the decision core when the agent starts.
 
     :param hold_s: how long to listen before the first claim, s.
     :param next_term: the first counter that was reserved on disk for this run.

@@ -69,7 +69,7 @@ class ProbeRound:
     sure: bool = False  #: a lost carrier or a shutdown notice rules out a stall
     heard: bool = False  #: the peer reports no addresses; the probes check its kernel
     repeated: bool = False  #: a repetition, because the first round was evaluated late
-    waits: bool = False  #: for the arbiter's reply
+    waits: bool = False  #: the round waits for the arbiter's reply
     sent: int = 0
     next_at: float = 0.0
 
@@ -105,7 +105,7 @@ class Passive:
         self.yield_until = self.ready_until = self.wait_until = -NEVER
         self.probe_listener_at = -NEVER  #: when a listening peer's kernel is probed again
         self.wait_logged = False  #: the current wait is in the event log
-        self.settled = False  #: its start-up delay is over, or it has been active
+        self.settled = False  #: this gateway's start-up delay is over, or it has been active
 
     def deadline(self) -> float:
         """Return when the next probe, the end of a probe round step, or a suspicion is due, s."""
@@ -162,7 +162,7 @@ class Passive:
             self._answer_offer(beat)
         elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
             self.ready_until = -NEVER
-            self.granted = beat  # used after all input is read: the peer may have withdrawn it
+            self.granted = beat  # the grant is used after all input is read, because the peer may have withdrawn it
         elif beat.kind is MessageType.BYE and beat.role is Role.ACTIVE and core.phase is Phase.FOLLOWING:
             self.begin_probing(Sentence("it announced that its agent was stopping"), sure=True)
 
@@ -182,7 +182,7 @@ class Passive:
                     term=grant.term,
                 ),
                 *(
-                    (Sentence("its faults: %(causes)s", causes=tables.in_words(grant.causes, core.plan)),)
+                    (Sentence("its faults: %(causes)s", causes=tables.describe_causes(grant.causes, core.plan)),)
                     if grant.causes
                     else ()
                 ),
@@ -193,10 +193,10 @@ class Passive:
 
     def _answer_offer(self, beat: Heartbeat) -> None:
         core = self.core
-        if beat.motive is HandoverReason.RESTART:  # it is not asked to take over, but to wait
+        if beat.motive is HandoverReason.RESTART:  # a restart offer asks this gateway to wait, not to take over
             core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
             return
-        reason = tables.why_not_ready(
+        reason = tables.find_handover_obstacle(
             beat.motive,
             frozenset(core.health.causes),
             beat.causes,
@@ -219,10 +219,10 @@ class Passive:
             self._accept_grant(self.granted)
             return
         if self.probing:
-            self._probing_step(self.probing)
+            self._step_probe_round(self.probing)
             return
         if self.hold:
-            self._hold_step(self.hold)
+            self._step_hold(self.hold)
             return
         if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.heartbeat_due else 0):
             self.next_probe = core.now + PROBE_INTERVAL_S
@@ -262,7 +262,7 @@ class Passive:
         assert core.peer is not None
         causes = frozenset(core.health.causes)
         mine = TieBreakInfo(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
-        theirs = TieBreakInfo.of(core.peer, core.plan.peer)
+        theirs = TieBreakInfo.from_heartbeat(core.peer, core.plan.peer)
         if core.peer.listening:
             if core.now >= self.probe_listener_at and tables.outranks_listening_peer(mine, theirs):
                 self.begin_probing(
@@ -286,8 +286,8 @@ class Passive:
                 (
                     Sentence(
                         "faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
-                        causes=tables.in_words(mine.causes, core.plan),
-                        theirs=tables.in_words(theirs.causes, core.plan),
+                        causes=tables.describe_causes(mine.causes, core.plan),
+                        theirs=tables.describe_causes(theirs.causes, core.plan),
                     ),
                     Sentence(
                         "last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
@@ -306,9 +306,9 @@ class Passive:
         self.probing = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
-        self._probing_step(self.probing)
+        self._step_probe_round(self.probing)
 
-    def _probing_step(self, probing: ProbeRound) -> None:
+    def _step_probe_round(self, probing: ProbeRound) -> None:
         core = self.core
         if probing.waits or core.now < probing.next_at:
             return
@@ -434,7 +434,7 @@ class Passive:
                 self.wait_until = core.arbiter.earliest_claim_at()
 
     def _evaluate_listening_peer(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
-        """Claim beside a listening peer, unless its kernel still holds the addresses."""
+        """Claim while the peer is in its start-up delay, unless its kernel still holds the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
         if tables.judge_silence(readings.values(), gated=False, clone=core.is_clone_alive()) is Verdict.CLAIM:
@@ -478,7 +478,7 @@ class Passive:
         core.phase = Phase.HOLDING
         self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
 
-    def _hold_step(self, hold: LeaseWait) -> None:
+    def _step_hold(self, hold: LeaseWait) -> None:
         core = self.core
         timing = core.plan.timing
         questions = core.required_probes()
@@ -492,7 +492,8 @@ class Passive:
             return
         readable = [port for port in core.ports.values() if port.carrier]
         may_claim = bool(readable) and not core.is_clone_alive()
-        trusted_until = max(hold.since, core.restart.peer_until)  # its shutdown notice vouches for it until then
+        # The peer's shutdown notice announced its absence until then.
+        trusted_until = max(hold.since, core.restart.peer_until)
         grace_s = core.restart.peer_grace_s()
         alone = (
             core.now - trusted_until > max(ARP_ALONE_LEASES * timing.lease_s, grace_s)
@@ -607,7 +608,7 @@ class Passive:
         return heartbeats_had_worked or not all(core.peer_mac(name) for name in core.ports)
 
     def forget_peer(self) -> None:
-        """Drop the state caused by a former peer. An adoption continues."""
+        """Drop the state caused by a former peer. Resuming the term after an agent restart continues."""
         core = self.core
         self.hold = self.peer_passive_since = self.granted = None
         self.peer_lease_until = core.now
@@ -618,7 +619,7 @@ class Passive:
             core.phase = Phase.FOLLOWING
 
     def end_suspicion(self, path: str) -> None:
-        """Any authenticated message ends a suspicion, a hold, and a wait."""
+        """Stop probing and waiting, because an authenticated message of the peer has arrived."""
         core = self.core
         if self.probing and self.adopting is None and not self.probing.heard:
             self.probing = None
@@ -671,7 +672,7 @@ class Passive:
             and core.peer.role is Role.ACTIVE
             and core.is_peer_fresh()
             and port.carrier
-            and port.strangers(core.now)
+            and port.hears_other_hosts(core.now)
             and (not heard_there or port.was_probed_since_traffic(core.now))
             and port.unanswered > (UNSEEN_PROBES_ALIVE if alive_here else UNSEEN_PROBES)
         )

@@ -10,7 +10,7 @@ from .model import HandoverReason
 
 CREATED = Sentence("it created the cluster")
 ALONE = Sentence("it was the only gateway in the cluster")
-#: Only the agent was away. The kernel kept the virtual IPs meanwhile.
+#: The reason if only the agent was down, and the kernel kept the virtual IPs meanwhile.
 RESUMED = Sentence("its agent was restarted while its lease was still valid")
 REQUESTED = Sentence("an operator requested a failover")
 #: Why a gateway handed its role over.

@@ -25,12 +25,13 @@ class Verdict(Enum):
 #: answer from the peer on some port, a clone of this gateway is heard, silence on a readable port, a gate is closed, no
 #: sign of the peer for three leases) -> verdict
 SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | None, bool | None], Verdict], ...] = (
-    ((True, None, None, None, None), Verdict.HOLD),  # somebody alive renews the address: only our links are broken
+    # The peer is alive and renews the address: only the heartbeat links are broken.
+    ((True, None, None, None, None), Verdict.HOLD),
     ((False, True, None, None, None), Verdict.WAIT),  # the clone could claim as well
-    ((False, False, True, False, None), Verdict.CLAIM),  # dead, or off that network
+    ((False, False, True, False, None), Verdict.CLAIM),  # the peer is dead, or disconnected from that network
     ((False, False, True, True, False), Verdict.WAIT),
     ((False, False, True, True, True), Verdict.CLAIM_UNCONFIRMED),
-    ((False, False, False, None, False), Verdict.WAIT),  # blind everywhere: silence proves nothing
+    ((False, False, False, None, False), Verdict.WAIT),  # no port can observe the peer, so silence proves nothing
     ((False, False, False, None, True), Verdict.CLAIM_UNCONFIRMED),
 )
 
@@ -58,8 +59,8 @@ def judge_silence(
 #: Whether a gateway that does not hear its peer may stay active, or claim: (reply, arbiter is required) -> allowed
 ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
     ((ArbiterReply.GRANTED, None), True),
-    ((ArbiterReply.DENIED, None), False),  # the peer is alive: it serves, or is about to
-    ((ArbiterReply.SILENT, False), True),  # as without an arbiter
+    ((ArbiterReply.DENIED, None), False),  # the peer holds the grant: it serves, or is about to
+    ((ArbiterReply.SILENT, False), True),  # decide as if there were no arbiter
     ((ArbiterReply.SILENT, True), False),
 )
 
@@ -81,14 +82,14 @@ def describe_arbiter_reply(reply: ArbiterReply, peer: str) -> str:
     }[reply]
 
 
-def weight(causes: Collection[Cause]) -> int:
+def total_weight(causes: Collection[Cause]) -> int:
     """Return the total severity of these faults; 0 is healthy."""
     return sum(WEIGHTS[cause.kind] for cause in causes)
 
 
-def healthier(mine: frozenset[Cause], theirs: frozenset[Cause]) -> bool:
-    """Return whether "theirs" is clearly better. A cause that both suffer from moves nothing."""
-    return weight(theirs - mine) < weight(mine - theirs)
+def is_healthier(mine: frozenset[Cause], theirs: frozenset[Cause]) -> bool:
+    """Return whether the peer is clearly healthier. Faults that both gateways have do not count."""
+    return total_weight(theirs - mine) < total_weight(mine - theirs)
 
 
 @dataclass(frozen=True)
@@ -103,7 +104,7 @@ class TieBreakInfo:
     maintenance: bool = False
 
     @classmethod
-    def of(cls, beat: Heartbeat, node: str) -> TieBreakInfo:
+    def from_heartbeat(cls, beat: Heartbeat, node: str) -> TieBreakInfo:
         return cls(beat.served, beat.term, beat.position, beat.causes, node, beat.maintenance)
 
 
@@ -112,7 +113,7 @@ MAX_FALSE_SILENCE_PROBABILITY = 1e-5
 MAX_PROBES = 10
 
 
-def questions(lost: float, least: int) -> int:
+def required_probe_count(lost: float, least: int) -> int:
     """Return how many consecutive unanswered probes count as silence.
 
     :param lost: the share of frames lost in each direction.
@@ -129,7 +130,7 @@ def both_active_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     """Return the node that stays active. Criteria in order: served guests, term, data position, health, node id."""
 
     def rank(gateway: TieBreakInfo) -> tuple[bool, int, int, int, str]:
-        return (gateway.served, gateway.term.counter, gateway.position, -weight(gateway.causes), gateway.node)
+        return (gateway.served, gateway.term.counter, gateway.position, -total_weight(gateway.causes), gateway.node)
 
     return max(mine, theirs, key=rank).node
 
@@ -141,7 +142,7 @@ def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     """
 
     def rank(gateway: TieBreakInfo) -> tuple[tuple[bool, bool, int, int], int, str]:
-        return (_fitness(gateway), gateway.term.counter, gateway.node)
+        return (_fitness_rank(gateway), gateway.term.counter, gateway.node)
 
     return max(mine, theirs, key=rank).node
 
@@ -151,14 +152,14 @@ def outranks_listening_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
 
     A listening peer cannot claim yet, so waiting prolongs the outage. Only a fitter peer is waited for.
     """
-    return _fitness(mine) >= _fitness(theirs)
+    return _fitness_rank(mine) >= _fitness_rank(theirs)
 
 
-def _fitness(gateway: TieBreakInfo) -> tuple[bool, bool, int, int]:
-    return (REFUSED not in gateway.causes, not gateway.maintenance, -weight(gateway.causes), gateway.position)
+def _fitness_rank(gateway: TieBreakInfo) -> tuple[bool, bool, int, int]:
+    return (REFUSED not in gateway.causes, not gateway.maintenance, -total_weight(gateway.causes), gateway.position)
 
 
-def why_not_ready(
+def find_handover_obstacle(
     motive: HandoverReason,
     mine: frozenset[Cause],
     theirs: frozenset[Cause],
@@ -167,9 +168,9 @@ def why_not_ready(
     role: Role,
     any_carrier: bool,
 ) -> str:
-    """Return why this gateway must not be handed the role, in words; empty if it may.
+    """Return why this gateway cannot accept a handover; empty if it can.
 
-    A gateway that is about to stop hands over to anybody who can hold the address at all.
+    A gateway that is about to stop hands over to any peer that can hold the address at all.
     """
     if role is not Role.PASSIVE:
         return Sentence("it is not passive")
@@ -182,12 +183,16 @@ def why_not_ready(
     if listening:
         return Sentence("it is still in its start-up delay")
     if motive is HandoverReason.HEALTH:
-        return "" if healthier(theirs, mine) else Sentence("it is not healthier")
-    return Sentence("it is less healthy: %(causes)s", causes=in_words(mine - theirs)) if healthier(mine, theirs) else ""
+        return "" if is_healthier(theirs, mine) else Sentence("it is not healthier")
+    return (
+        Sentence("it is less healthy: %(causes)s", causes=describe_causes(mine - theirs))
+        if is_healthier(mine, theirs)
+        else ""
+    )
 
 
 def _describe_cause(kind: CauseKind, name: str) -> str:
-    """Return a fault without a tense: it describes the present health as well as a past failover."""
+    """Return a fault as text that fits both the current health and a past failover."""
     return {
         CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
         CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s despite other traffic", port=name),
@@ -202,7 +207,7 @@ def _describe_cause(kind: CauseKind, name: str) -> str:
     }[kind]
 
 
-def in_words(causes: Collection[Cause], plan: Plan | None = None) -> str:
+def describe_causes(causes: Collection[Cause], plan: Plan | None = None) -> str:
     """Return faults as text for people.
 
     :param plan: has the names of ports and checks.
@@ -221,5 +226,5 @@ def describe_grant(grant: Heartbeat, plan: Plan) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     peer = plan.peer_name
     if grant.motive is HandoverReason.HEALTH and grant.causes:
-        return Sentence("%(peer)s had a fault (%(causes)s)", peer=peer, causes=in_words(grant.causes, plan))
+        return Sentence("%(peer)s had a fault (%(causes)s)", peer=peer, causes=describe_causes(grant.causes, plan))
     return reasons.received(peer)[grant.motive]

@@ -47,17 +47,20 @@ class Takeover:
         self.timeout_at = NEVER
         self._peer_released = self._services_retired = False
 
-    def _enter(self, state: State, timeout_s: float = NEVER) -> None:
+    def _enter_state(self, state: State, timeout_s: float = NEVER) -> None:
         self.state = state
         self.timeout_at = self.core.now + timeout_s
 
     # Taking over ----------------------------------------------------------------------------------------
 
     def take_over(self, peer_released: bool) -> None:
-        """Begin with the database. ``peer_released``: the peer's active-only services have certainly stopped."""
+        """Start a takeover by promoting the database.
+
+        :param peer_released: the peer's active-only services have certainly stopped.
+        """
         self._peer_released = peer_released
         if self.core.plan.data:
-            self._enter(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
+            self._enter_state(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
             self.core.emit(events.PromoteData(self.core.term))
         else:
             self._prepare_services()
@@ -65,26 +68,26 @@ class Takeover:
     def _prepare_services(self) -> None:
         core = self.core
         if core.plan.services and core.term != core.start.adopt:  # adopted addresses are still leased: do not wait
-            self._enter(State.PREPARING_SERVICES, self.services_timeout_s())
+            self._enter_state(State.PREPARING_SERVICES, self.services_timeout_s())
             core.emit(events.PrepareServices(core.term))
         else:
             self._claim_addresses()
 
     def _claim_addresses(self) -> None:
         core = self.core
-        self._enter(State.IDLE)
+        self._enter_state(State.IDLE)
         core.active.start_renewing()
         core.emit(events.Claim(core.term, self._peer_released or core.term == core.start.adopt))
 
     # Handing over ---------------------------------------------------------------------------------------
 
     def hand_over(self, why: str) -> None:
-        """Begin with the services. The peer has reported that it is ready, and may repeat that."""
+        """Start a handover by stopping the services. The peer has reported that it is ready, and may repeat that."""
         if self.state is State.RETIRING_SERVICES:
             return
         if self.core.plan.services:
             self._services_retired = True
-            self._enter(State.RETIRING_SERVICES, self.services_timeout_s())
+            self._enter_state(State.RETIRING_SERVICES, self.services_timeout_s())
             self.core.emit(events.RetireServices(why))
         else:
             self._yield_database()
@@ -92,7 +95,7 @@ class Takeover:
     def _yield_database(self) -> None:
         if self.core.data.writable:
             self.core.data.writable = False
-            self._enter(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
+            self._enter_state(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
             self.core.emit(events.YieldData(bulk=self._is_planned()))
         else:
             self._finish_handover(True, "")
@@ -104,12 +107,12 @@ class Takeover:
         return handover is not None and not handover.forced and handover.motive not in urgent
 
     def _finish_handover(self, confirmed: bool, problem: str) -> None:
-        self._enter(State.IDLE)
+        self._enter_state(State.IDLE)
         self.core.active.grant_or_abort(confirmed, problem)  # leads to release() or roll_back()
 
     def release(self) -> None:
         """Release the addresses and demote the database, from any state."""
-        self._enter(State.IDLE)
+        self._enter_state(State.IDLE)
         self._services_retired = False
         self.core.emit(events.Release())
         self.core.data.reset()
@@ -117,11 +120,11 @@ class Takeover:
             self.core.emit(events.DemoteData())
 
     def roll_back(self) -> None:
-        """Take services and database back after a failed handover. Their pending answers no longer count."""
+        """Restore services and database after a failed handover, and ignore their pending replies."""
         core = self.core
         promote = core.plan.data and not core.data.writable
         if self.state is State.RETIRING_SERVICES or (self.yielding and promote):
-            self._enter(State.IDLE)
+            self._enter_state(State.IDLE)
         if self._services_retired:
             self._services_retired = False
             core.emit(events.KeepServices())
@@ -200,7 +203,7 @@ class Takeover:
             self.on_services_ready(events.ServicesReady(core.term, retiring))
 
     def services_timeout_s(self) -> float:
-        """Return at most half a lease: the write lease is already granted, and must outlast the wait."""
+        """Return the timeout for the services: at most half a lease, as the write lease must outlast it."""
         return min(SERVICES_TIMEOUT_S, self.core.plan.timing.lease_s / 2) if self.core.plan.services else 0.0
 
     @property
@@ -233,7 +236,7 @@ class Terms:
         return term.counter <= self._reserved_to
 
     def observe(self, term: Term) -> None:
-        """Stay above every counter seen, and reserve more when few are left.
+        """Keep the next term above every counter seen, and reserve more counters when few are left.
 
         A peer reports no term after a power cut, but the next term must still follow its last one.
         """

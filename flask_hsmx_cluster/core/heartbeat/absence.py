@@ -40,7 +40,7 @@ class _Record:
 
 
 class AbsenceTracker:
-    """Checks the core once a second.
+    """Detects, once a second, whether the peer may have served while this gateway was away.
 
     :param path: a file in shared memory.
     """
@@ -49,28 +49,29 @@ class AbsenceTracker:
         self._path = path
         self._boot_id = machine_boot_id()
         self._record = _Record(self._boot_id)
-        self._term: Term | None = None  # in which this gateway served last, unless it has followed the peer since
+        # The term in which this gateway last served, unless it has followed the peer since.
+        self._term: Term | None = None
 
     def begin(self, start: Start, now: float) -> None:
         """Decide whether the time before this agent's start was an absence."""
-        self._record = self._load()
+        self._record = self._load_record()
         self._term = start.adopt
         uninterrupted = start.claim or start.adopt is not None or self._paused_briefly(now)
-        self._store(self._record.in_doubt or not uninterrupted, self._record.alone_at)
+        self._store_record(self._record.in_doubt or not uninterrupted, self._record.alone_at)
 
     def tick(self, core: Core, now: float) -> None:
         active = core.role is Role.ACTIVE
         if not core.plan.peer or core.is_peer_fresh():
             self._term = core.term if active else None
-            self._store(in_doubt=False, alone_at=None)
+            self._store_record(in_doubt=False, alone_at=None)
         elif active:
-            # A new term: it stalled, was cut off, or its addresses expired before the agent was back.
+            # A new term means that this gateway stalled, was cut off, or lost its addresses before the agent was back.
             interrupted = self._term not in (None, core.term) and not self._paused_briefly(now)
             self._term = core.term
-            self._store(self._record.in_doubt or interrupted, now)
+            self._store_record(self._record.in_doubt or interrupted, now)
 
     def alarms(self, core: Core) -> Iterator[Alarm]:
-        """Yield the alarm, unless the core raises it because it knows that its data is behind."""
+        """Yield the absence alarm, unless the core already raises one for outdated data."""
         if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind:
             return
         peer = core.plan.peer_name
@@ -83,25 +84,25 @@ class AbsenceTracker:
                 "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
                 peer=peer,
             )
-        else:  # its settings and files may be newer
+        else:  # the peer's settings and files may be newer
             remedy = Sentence("Bring %(peer)s back if you can, so that no data is missing.", peer=peer)
         yield Alarm("stale", "critical", text, remedy)
 
     def _paused_briefly(self, now: float) -> bool:
         return self._record.alone_at is not None and now - self._record.alone_at < MAX_PAUSE_S
 
-    def _load(self) -> _Record:
+    def _load_record(self) -> _Record:
         with contextlib.suppress(OSError, ValueError, RecursionError):
             record = values.read(_Record, json.loads(self._path.read_bytes()))
             if record.boot_id == self._boot_id:
                 return record
         return _Record(self._boot_id)
 
-    def _store(self, in_doubt: bool, alone_at: float | None) -> None:
+    def _store_record(self, in_doubt: bool, alone_at: float | None) -> None:
         if (in_doubt, alone_at) == (self._record.in_doubt, self._record.alone_at):
             return
         self._record = _Record(self._boot_id, in_doubt, alone_at)
         new = self._path.with_suffix(".new")
-        with contextlib.suppress(OSError):  # the term cannot be kept either, and that is reported
+        with contextlib.suppress(OSError):  # storing the term fails too, and that failure is reported
             new.write_text(json.dumps(asdict(self._record)))
             new.replace(self._path)

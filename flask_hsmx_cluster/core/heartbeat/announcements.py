@@ -61,7 +61,7 @@ class FrameCache:
         """
         by_port = topology.shared_by_port(membership.settings)
         watched = topology.watched_addresses(membership.settings)
-        references_by_port = topology.reference_addresses(membership.settings, ports)
+        references_by_port = topology.list_reference_addresses(membership.settings, ports)
         requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
         for name in {**by_port, **references_by_port}:
             if name not in ports:

@@ -22,7 +22,7 @@ UNSHARED = DataFreshness()
 
 
 class FreshnessTracker:
-    """Checks the core once a second, and stores changes in the background."""
+    """Tracks how current this gateway's data is, and stores changes in the background."""
 
     def __init__(self, writer: StoreWriter) -> None:
         self._writer = writer
@@ -30,7 +30,7 @@ class FreshnessTracker:
         self.known = DataFreshness()
 
     def load(self) -> DataFreshness:
-        """Return what was known when the agent stopped."""
+        """Return the data freshness that was stored when the agent stopped."""
         self.known = self._writer.store.data_freshness()
         return self.known
 
@@ -41,7 +41,7 @@ class FreshnessTracker:
         """
         if not core.plan.data and self.known == UNSHARED:
             return
-        freshness = current_freshness(self.known, core, degraded_since, now, datetime.now(UTC))
+        freshness = compute_freshness(self.known, core, degraded_since, now, datetime.now(UTC))
         changed = replace(freshness, in_step_at="") != replace(self.known, in_step_at="")
         if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
             self.known = freshness
@@ -49,7 +49,7 @@ class FreshnessTracker:
             self._writer.keep("standing", lambda: self._writer.store.save_data_freshness(freshness))
 
 
-def current_freshness(
+def compute_freshness(
     known: DataFreshness, core: Core, degraded_since: float | None, now: float, wall: datetime
 ) -> DataFreshness:
     """Return the current freshness, given the previous one."""
@@ -65,7 +65,7 @@ def current_freshness(
         return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
     if not core.peer_was_active or core.peer_synchronous is None:
         return known
-    # A gateway that has just given up its term had everything until this moment.
+    # A gateway that has just stepped down had all writes until this moment.
     in_step = not core.behind or (not known.followed and core.term != NO_TERM)
     in_step_at = timestamp if in_step else known.in_step_at
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)

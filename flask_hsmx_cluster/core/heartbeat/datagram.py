@@ -40,7 +40,7 @@ _BODY = struct.Struct("!BBBBQ16sIQIBB")
 _CAUSE = struct.Struct("!BB")
 _PORT = struct.Struct("!6sB")
 _CAUSE_KINDS = frozenset(CauseKind)
-#: By value: calling an enumeration is slow.
+#: Enumeration members by value, because calling an enumeration is slow.
 _KINDS = {kind.value: kind for kind in MessageType}
 _ROLES = {role.value: role for role in Role}
 _MOTIVES = {motive.value: motive for motive in HandoverReason}
@@ -91,9 +91,9 @@ class Received:
 
     beat: Heartbeat
     rtt_s: float | None
-    #: when the message of ours that it echoes was sent, boot time in s, as far back as is kept
+    #: send time of our message that the peer echoes, boot time in s, if it is still known
     echo_at: float | None = None
-    #: it, or a later message, was heard before on another path: it only shows that its path works
+    #: this or a later message already arrived on another path, so it only proves that its path works
     stale: bool = False
 
 
@@ -118,23 +118,23 @@ class _PathState:
     sent: dict[int, float] = field(default_factory=dict)
 
 
-@lru_cache(maxsize=8)  # setting a key up takes longer than signing
-def _hmac_for(key: bytes) -> hmac.HMAC:
+@lru_cache(maxsize=8)  # cached, because setting up a key takes longer than signing
+def _get_hmac(key: bytes) -> hmac.HMAC:
     return hmac.new(key, digestmod="sha256")
 
 
-def _signature(key: bytes, data: bytes) -> bytes:
-    signer = _hmac_for(key).copy()
+def _compute_signature(key: bytes, data: bytes) -> bytes:
+    signer = _get_hmac(key).copy()
     signer.update(data)
     return signer.digest()
 
 
 def is_signed(data: bytes, key: bytes) -> bool:
     """Return whether a datagram ends with its HMAC under a key."""
-    return hmac.compare_digest(_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
+    return hmac.compare_digest(_compute_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
 
 
-def origin(data: bytes) -> tuple[int, bytes, bytes] | None:
+def parse_origin(data: bytes) -> tuple[int, bytes, bytes] | None:
     """Return a heartbeat's unverified key id, cluster and incarnation; None for other data."""
     if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
         return None
@@ -196,7 +196,7 @@ class Codec:
             del path.sent[next(iter(path.sent))]
         age_us = min(int((now - path.heard_at) * 1e6), 0xFFFFFFFF) if path.heard else 0
         if beat is not self._packed[0]:
-            self._packed = (beat, _pack_body(beat))  # once for all paths
+            self._packed = (beat, _pack_body(beat))  # the body is packed once for all paths
         data = (
             _HEADER.pack(
                 b"HX",
@@ -215,18 +215,18 @@ class Codec:
             + self._packed[1]
         )
         self.counters["sent"] += 1
-        return data + _signature(self.keys[self.signing], data)
+        return data + _compute_signature(self.keys[self.signing], data)
 
     def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
-        result = self._check(data, tag, now)
+        result = self._verify_datagram(data, tag, now)
         if isinstance(result, Received):
             self.counters["received"] += 1
         else:
             self.counters[(DropReason.CLONE if isinstance(result, Clone) else result).value] += 1
         return result
 
-    def _check(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
+    def _verify_datagram(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
         if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
             return DropReason.MALFORMED
         (
@@ -267,7 +267,7 @@ class Codec:
             path.response = challenge
             if response != self._challenge:
                 return DropReason.UNPROVEN
-            self._accept(incarnation)
+            self._accept_datagram(incarnation)
         elif counter <= path.heard:
             return DropReason.REPLAY
         path.response = challenge
@@ -295,7 +295,7 @@ class Codec:
             self._challenge = self._challenges.draw()
         return Clone(challenge, proven)
 
-    def _accept(self, incarnation: bytes) -> None:
+    def _accept_datagram(self, incarnation: bytes) -> None:
         self._peer_incarnation = incarnation
         self._challenge = self._challenges.draw()
         self._newest = 0
@@ -323,7 +323,7 @@ def _pack_body(beat: Heartbeat) -> bytes:
         | _FORWARDS * beat.forwards
         | _REQUIRED * (beat.arbiter is ArbiterUse.REQUIRED)
     )
-    fixed = _BODY.pack(  # it pads an empty node id with zeros
+    fixed = _BODY.pack(  # struct pads an empty node id with zeros
         beat.kind,
         beat.role,
         beat.motive,
@@ -339,7 +339,7 @@ def _pack_body(beat: Heartbeat) -> bytes:
     return fixed + _pack_health(beat.causes, beat.ports)
 
 
-@lru_cache(maxsize=8)  # it rarely changes
+@lru_cache(maxsize=8)  # cached, because the health rarely changes
 def _pack_health(causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> bytes:
     packed = [_CAUSE.pack(cause.kind, cause.port) for cause in sorted(causes)[:MAX_CAUSES]]
     for mac, *flags in ports:
@@ -428,7 +428,7 @@ class EvictionNotice:
         """
         if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
-        if (sender := origin(heartbeat)) is None:
+        if (sender := parse_origin(heartbeat)) is None:
             return None
         key_id, cluster, incarnation = sender
         key = self._retired.get(key_id)
@@ -436,7 +436,7 @@ class EvictionNotice:
             return None
         self._sent_at[path] = now
         notice = _EVICTION.pack(_EVICTION_MAGIC, key_id, cluster, incarnation)
-        return notice + _signature(key, notice)
+        return notice + _compute_signature(key, notice)
 
     def is_notice_for_us(self, data: bytes, incarnation: bytes) -> bool:
         """Return whether a refused datagram says that the cluster goes on without this gateway.

@@ -81,7 +81,8 @@ def create_lease(
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
     wanted = topology.planned_addresses(settings)
-    ours = {planned.address.ip for planned in wanted}  # a copy that a boot script has set is no own address
+    # A copy of a shared address that a boot script added is not an own address.
+    ours = {planned.address.ip for planned in wanted}
     ports = {
         name: replace(port, addresses=tuple(own for own in port.addresses if own.interface.ip not in ours))
         for name, port in ports.items()
@@ -145,7 +146,7 @@ def find_owners_of_addresses(
     requests = {port.name: [FrameRequest(address, port.mac) for address in wanted[port.name]] for port in ports}
     cache.frames(
         [request for port_requests in requests.values() for request in port_requests]
-    )  # in one process for all
+    )  # one scapy process builds the frames for all ports
     probes = {
         name: [
             (request.address, frames.probe)

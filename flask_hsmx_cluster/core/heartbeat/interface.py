@@ -13,14 +13,14 @@ from .topology import Membership
 
 
 class HeartbeatService(Protocol):
-    """Any thread may call any method. It may block the caller, never the heartbeat."""
+    """The heartbeat's interface for other threads. A call may block the caller, never the heartbeat."""
 
     def snapshot(self) -> Snapshot:
         """Return the heartbeat's status: node, peer, paths, virtual_ips, alarms, pair_proofs, data, counters."""
 
     @property
     def role(self) -> str:
-        """``standalone``, ``passive`` or ``active``. Unlike a snapshot, it does not wake the loop."""
+        """Return ``standalone``, ``passive`` or ``active``, without waking the loop."""
 
     def alarms(self) -> list[AlarmStatus]:
         """Return the alarms of a snapshot without waking the loop."""
@@ -47,7 +47,7 @@ class HeartbeatService(Protocol):
         """Extend the leases over a restart, and stop sending heartbeats. The process must exit next."""
 
     def ports(self) -> list[PortJson]:
-        """Return this gateway's network ports as the verb ``ports`` does, own addresses only."""
+        """Return this gateway's network ports, with their own addresses only."""
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
         """Return the MACs (lower case, colons) that answer for an address on a port, this gateway's excluded.
@@ -75,7 +75,7 @@ class HeartbeatService(Protocol):
         """Report the result of a health check."""
 
     def report_repair(self, ports: Collection[str]) -> None:
-        """Clear the faults that these ports had while this gateway was active: a probe has seen them end."""
+        """Clear the faults that these ports had while this gateway was active, after a successful probe."""
 
     def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""

@@ -48,9 +48,9 @@ from .devices import (
 )
 from .reachability import Pinger, Reachability
 from .router_advertiser import create_advertiser
-from .runtime import NodeRuntime, WatchedPort, run_turn, udp_paths
+from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_turn
 from .selector import Selector
-from .startup import TermMemory, reserve_initial_terms, start_conditions
+from .startup import TermMemory, build_start_conditions, reserve_initial_terms
 from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
@@ -176,7 +176,7 @@ class HeartbeatLoop:
             if membership is not None:
                 self._apply(membership)
             else:
-                self.call(self._leave)
+                self.call(self._leave_cluster)
                 remove_virtual_devices(keep=set())
 
     def _apply(self, membership: Membership) -> None:
@@ -200,11 +200,13 @@ class HeartbeatLoop:
         devices = ensure_virtual_devices(membership, ports)
         lease = create_lease(membership, self._requests, ports, devices)
         if is_first and not membership.claim:
-            self.call(lambda: self._install(membership, ports, devices, lease))  # frames may come a little later
+            self.call(
+                lambda: self._install_runtime(membership, ports, devices, lease)
+            )  # frames may come a little later
             frames = self._book.build(membership, ports)
         else:
             frames = self._book.build(membership, ports)
-            self.call(lambda: self._install(membership, ports, devices, lease))
+            self.call(lambda: self._install_runtime(membership, ports, devices, lease))
         self.call(lambda: self._set_frames(membership, frames))
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
@@ -215,7 +217,8 @@ class HeartbeatLoop:
         self._request_role_change(events.TakeOverRequested(operator))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
-        if bad or ((runtime := self._runtime) and runtime.core.health.causes):  # else it would change nothing
+        # Otherwise the report would change nothing.
+        if bad or ((runtime := self._runtime) and runtime.core.health.causes):
             self.call(lambda: self._runtime.dispatch(events.HealthReport(cause, bad)) if self._runtime else None)
 
     def report_repair(self, ports: Collection[str]) -> None:
@@ -309,7 +312,9 @@ class HeartbeatLoop:
             runtime.dispatch(events.MaintenanceSet(False))
         if runtime.stale:
             runtime.stale = False
-            threading.Thread(target=self._reapply, args=(runtime.membership,), name="reapply", daemon=True).start()
+            threading.Thread(
+                target=self._reapply_membership, args=(runtime.membership,), name="reapply", daemon=True
+            ).start()
         elif runtime.references_unprobed and now >= self._reference_check_at:
             self._reference_check_at = now + REFERENCE_CHECK_INTERVAL_S
             threading.Thread(target=self._check_reference_ports, args=(runtime.membership,), daemon=True).start()
@@ -342,12 +347,12 @@ class HeartbeatLoop:
 
     # On the loop's thread -------------------------------------------------------------------------------
 
-    def _install(
+    def _install_runtime(
         self, membership: Membership, ports: dict[str, Port], devices: dict[str, Port], lease: AddressLease
     ) -> None:
         old = self._runtime
         kernel_links = self._requests.carriers()  # ``ports`` may be a second old, and changes since then were missed
-        core_plan = topology.core_plan(
+        core_plan = topology.build_core_plan(
             membership,
             self._udp_port,
             self._peer_macs,
@@ -365,14 +370,14 @@ class HeartbeatLoop:
             for name, shared in topology.watched_addresses(membership.settings).items()
             if name in ports
         }
-        udp, former = udp_paths(topology.udp_paths(membership, self._udp_port), old)
+        udp, former = create_udp_paths(topology.udp_paths(membership, self._udp_port), old)
         ethernet: dict[str, EthernetPath] = {}
-        for planned in (path for path in topology.ethernet_paths(membership) if path.port in watched):
+        for planned in (path for path in topology.plan_ethernet_paths(membership) if path.port in watched):
             ethernet[planned.port] = EthernetPath(planned.name, planned.tag, planned.port)
             ethernet[planned.port].wire = watched[planned.port].wire
         reference_ports = {
             name: _open_watched_port(ports[name], [], [], "")
-            for name in topology.reference_addresses(membership.settings, ports)
+            for name in topology.list_reference_addresses(membership.settings, ports)
             if name not in watched
         }
         names = {*by_port, *reference_ports, *(path.ends.device for path in udp.values())}
@@ -388,7 +393,7 @@ class HeartbeatLoop:
             self._close_sockets(old)
             core.replan(core_plan, boot_time_s())
         else:
-            core = Core(core_plan, self._start_conditions(membership, lease), boot_time_s())
+            core = Core(core_plan, self._build_start_conditions(membership, lease), boot_time_s())
         runtime = self._runtime = NodeRuntime(
             membership=membership,
             core=core,
@@ -438,12 +443,12 @@ class HeartbeatLoop:
         if gone or gone_routes:
             AddressLease(self._requests, gone, 2, gone_routes).release()
         if new.holds_addresses():
-            new.remember_term(new.core.term)  # the settings may have reset its ``asked`` flag
+            new.remember_term(new.core.term)  # the new settings may have reset the term's ``asked`` flag
             new.perform([events.Renew(), events.Announce()])
             new.reconcile()  # the kernel lists new addresses last
 
-    def _start_conditions(self, membership: Membership, lease: AddressLease) -> Start:
-        start = start_conditions(
+    def _build_start_conditions(self, membership: Membership, lease: AddressLease) -> Start:
+        start = build_start_conditions(
             membership.node_id,
             self._terms,
             self._term_memory.recall(membership.node_id, membership.settings.cluster_id),
@@ -473,9 +478,9 @@ class HeartbeatLoop:
         if self._runtime is not None and self._runtime.membership is membership:
             self._runtime.set_frames(frames)
 
-    def _leave(self) -> None:
+    def _leave_cluster(self) -> None:
         if self._runtime is None:
-            with contextlib.suppress(OSError):  # a leftover is harmless: it names its cluster
+            with contextlib.suppress(OSError):  # a leftover term file is harmless, because it names its cluster
                 self._term_memory.forget()
             return
         self._runtime.withdraw_router_if_alone()
@@ -557,7 +562,7 @@ class HeartbeatLoop:
                 Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
             )
         result = future.result(5.0)
-        if not result.ok and result.took_s and self.role != "active":  # it failed after it had begun
+        if not result.ok and result.took_s and self.role != "active":  # the handover failed after it had begun
             raise RequestRefused(
                 result.text,
                 Sentence("This gateway has released the virtual IPs. Check in the status which gateway is active now."),
@@ -595,7 +600,7 @@ class HeartbeatLoop:
 
         self.call(switch)
 
-    def _reapply(self, membership: Membership) -> None:
+    def _reapply_membership(self, membership: Membership) -> None:
         """Apply the membership again, unless it was replaced or left meanwhile."""
         text = ""
         with self._applying:
@@ -610,7 +615,7 @@ class HeartbeatLoop:
                     "The settings could not be applied after a network change: %(why)s", why=cause_of(error)
                 )
         if text:
-            self.call(self._mark_stale)
+            self.call(self._mark_runtime_stale)
             if text != self._reapply_failed:
                 self.writer.record("apply_failed", "critical", text)
         self._reapply_failed = text
@@ -618,10 +623,10 @@ class HeartbeatLoop:
     def _check_reference_ports(self, membership: Membership) -> None:
         """Check whether a port has got an address in a reference's network, for example by DHCP."""
         with contextlib.suppress(NetworkError, TimeoutError):  # retried later
-            if topology.reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
-                self.call(self._mark_stale)
+            if topology.list_reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
+                self.call(self._mark_runtime_stale)
 
-    def _mark_stale(self) -> None:
+    def _mark_runtime_stale(self) -> None:
         if self._runtime:
             self._runtime.stale = True
 

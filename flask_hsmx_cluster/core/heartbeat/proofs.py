@@ -1,4 +1,4 @@
-"""What the heartbeats prove about the pair. Both gateways know it without asking each other."""
+"""Readiness checks that follow from the heartbeats. Each gateway computes them without asking its peer."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ GUEST_LINK_GRACE_S = 2.0
 
 
 def no_peer(why: str, now: float) -> Proof:
-    """Return the failed proof that there is another gateway."""
+    """Return the failed readiness check for a cluster without a second gateway."""
     return Proof(PEER, Sentence("Heartbeats"), False, why, now)
 
 
-def pair_proofs(core: Core, now: float) -> Iterator[Proof]:
-    """Yield the proofs. Each is as old as the last heartbeat."""
+def list_pair_proofs(core: Core, now: float) -> Iterator[Proof]:
+    """Yield the readiness checks of the pair, as of the last heartbeat."""
     name = core.plan.peer_name
     if not core.plan.peer:
         yield no_peer(Sentence("There is no other gateway in the cluster yet."), now)
@@ -38,18 +38,18 @@ def pair_proofs(core: Core, now: float) -> Iterator[Proof]:
         return
     yield Proof(PEER, Sentence("Heartbeats"), True, Sentence("%(peer)s is heard.", peer=name), heard_at)
 
-    obstacles = list(_role_obstacles(core, beat))
+    obstacles = list(_find_role_obstacles(core, beat))
     text = joined(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
     yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
 
-    yield _health_proof(core, beat, heard_at)
+    yield _build_health_proof(core, beat, heard_at)
     if not beat.causes and not core.health.causes:  # a known fault explains the silence
-        yield from _lost_guest_links(core, now)
+        yield from _check_guest_links(core, now)
     if core.plan.data and core.plan.synchronous:
-        yield _confirmed_writes_proof(core, heard_at)
+        yield _build_confirmed_writes_proof(core, heard_at)
 
 
-def _role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
+def _find_role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
     if beat.maintenance or core.maintenance:
         yield Sentence("One gateway is in maintenance.")
     if beat.listening or core.phase is Phase.LISTENING:
@@ -60,10 +60,10 @@ def _role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
         yield Sentence("The roles are not settled.")
 
 
-def _health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
+def _build_health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     active = core.role is Role.ACTIVE
     causes = beat.causes if active else frozenset(core.health.causes)
-    faults = tables.in_words(causes, core.plan)
+    faults = tables.describe_causes(causes, core.plan)
     if not causes:
         text = Sentence("The passive gateway reports no fault.")
     elif active:
@@ -73,8 +73,8 @@ def _health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     return Proof(HEALTH, Sentence("Health"), not causes, text, heard_at)
 
 
-def _lost_guest_links(core: Core, now: float) -> Iterator[Proof]:
-    """Yield an outdated proof for each guest network on which the gateways no longer hear each other.
+def _check_guest_links(core: Core, now: float) -> Iterator[Proof]:
+    """Yield an outdated readiness check for each guest network that has stopped carrying heartbeats.
 
     Either gateway may be in the wrong VLAN. A switch that has always isolated them is no sign of that.
     """
@@ -86,7 +86,7 @@ def _lost_guest_links(core: Core, now: float) -> Iterator[Proof]:
             yield Proof(f"guest_link_{port}", subject, observed_at=max(heard), max_age_s=max_age_s)
 
 
-def _confirmed_writes_proof(core: Core, heard_at: float) -> Proof:
+def _build_confirmed_writes_proof(core: Core, heard_at: float) -> Proof:
     confirmed = core.data.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
     if confirmed:
         text = Sentence("The active gateway reports that both gateways confirm each write.")

@@ -1,4 +1,4 @@
-"""Whether guests get an answer from this gateway: its ports, its routing, and the peer's pings."""
+"""Checks whether guests can reach this gateway: its ports, its routing, and the peer's pings."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ class Pinger:
             per_port[name] += 1
             if name not in reports or name not in counts or per_port[name] > MAX_PER_PORT:
                 continue
-            if address.key[1] == min(runtime.watched[name].addresses):  # the same one on both gateways
+            if address.key[1] == min(runtime.watched[name].addresses):  # both gateways choose the same address
                 first[name] = target
                 if reports[name].replies:
                     self._has_answered.add(target)
@@ -140,10 +140,10 @@ class Routing:
             for address in lease.addresses
             for index in (address.index, runtime.link_index[address.port])
         }
-        forwarders = {_forwarding_device(address): address.port for address in lease.networks}
+        forwarders = {_get_forwarding_device(address): address.port for address in lease.networks}
         self._forwards = dict.fromkeys(forwarders, False)
         self._has_forwarded: set[tuple[str, int]] = set()
-        #: The shared port by which the default route left last, while this gateway held the addresses, and while not.
+        #: The shared port that last carried the default route, separately for the active and the passive role.
         self._uplinks: dict[bool, str] = {}
         self._checks = deque[Check](
             [
@@ -160,7 +160,7 @@ class Routing:
                 ),
             ]
         )
-        #: None where a fault was seen once only: somebody may just be replacing a route.
+        #: The value is None for a fault seen only once, because somebody may just be replacing a route.
         self._faults: dict[Check, PortFault | None] = {}
         self._holds_addresses = False
         self._shares_default_route = any(route.destination == _EVERYWHERE for route in lease.routes)
@@ -181,7 +181,7 @@ class Routing:
         self._checks.rotate(-CHECKS_PER_TICK)
         for check in {*islice(self._checks, CHECKS_PER_TICK), *islice(self._faults, CHECKS_PER_TICK)}:
             fault = check(runtime)
-            if fault and _has_carrier(runtime, fault.port):  # else the cable has its own alarm
+            if fault and _has_carrier(runtime, fault.port):  # a port without a carrier has its own alarm
                 self._faults[check] = fault if check in self._faults else None
             else:
                 self._faults.pop(check, None)
@@ -256,9 +256,9 @@ class Routing:
                 # A second port with an own address in this network may be on the same switch.
                 beside = (ip_interface(str(own)) for own in runtime.reconciler.own if own.device == route.device)
                 certain = all(own.network != address.network for own in beside)
-                remedy = _route_remedy(f"{guest} from {address.interface.ip}")
+                remedy = _describe_route_remedy(f"{guest} from {address.interface.ip}")
                 fault = fault or PortFault(
-                    address.port, text, remedy, certain, _diversion_ended_check(runtime, address, guest)
+                    address.port, text, remedy, certain, _build_diversion_check(runtime, address, guest)
                 )
         return fault
 
@@ -281,12 +281,12 @@ class Routing:
                 "The shared route to %(destination)s has no effect: %(why)s.", destination=route.destination, why=why
             )
             fault = fault or PortFault(
-                self._ports[route.index], text, _route_remedy(str(target)), certain=not lookup.device
+                self._ports[route.index], text, _describe_route_remedy(str(target)), certain=not lookup.device
             )
         return fault
 
 
-def _diversion_ended_check(
+def _build_diversion_check(
     runtime: NodeRuntime, address: SharedAddress, guest: IPv4Address | IPv6Address
 ) -> Callable[[], bool] | None:
     """Return a check for whether the rules and routes that may divert replies to a guest are gone."""
@@ -295,7 +295,7 @@ def _diversion_ended_check(
     return (lambda: not is_suspect()) if is_suspect() else None
 
 
-def _forwarding_device(address: SharedAddress) -> tuple[str, int]:
+def _get_forwarding_device(address: SharedAddress) -> tuple[str, int]:
     """Return the device whose sysctl controls forwarding, and the IP version."""
     if address.interface.version == 6:
         return "all", 6
@@ -303,7 +303,7 @@ def _forwarding_device(address: SharedAddress) -> tuple[str, int]:
 
 
 def _sample_addresses(network: IPv4Network | IPv6Network) -> Samples:
-    """Return addresses from all over a network: a part of it may lie elsewhere, but not the whole."""
+    """Return sample addresses spread over a network, because a part of it may be routed elsewhere."""
     last = network.num_addresses - 1
     return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
 
@@ -313,7 +313,7 @@ def _has_carrier(runtime: NodeRuntime, name: str) -> bool:
     return port.carrier if port else name in runtime.with_carrier
 
 
-def _route_remedy(address: str) -> str:
+def _describe_route_remedy(address: str) -> str:
     return Sentence(
         "Find the cause with `ip route get %(address)s` and `ip rule` on this gateway, and remove it.", address=address
     )
@@ -361,7 +361,7 @@ class Reachability:
             self._overlaps = list(self._find_overlaps(runtime))
         self._pinger.tick(runtime, self._sources)
         faults = [
-            *_unanswered_ping_faults(runtime, self._routing.uplink),
+            *_list_ping_faults(runtime, self._routing.uplink),
             *self._routing.tick(runtime),
             *self._overlaps,
         ]
@@ -376,7 +376,7 @@ class Reachability:
             self.forget_faults([port for port, fault in self._unreachable.items() if fault.is_over and fault.is_over()])
         dead = [port for port in runtime.core.plan.further_ports if port not in runtime.with_carrier]
         causes += [(CauseKind.NO_CARRIER, port) for port in dead[:MAX_DEAD_PORTS]]
-        self.alarms = [*self._alarms(runtime, faults, enslaved), *_carrier_alarms(runtime, dead)]
+        self.alarms = [*self._list_alarms(runtime, faults, enslaved), *_list_carrier_alarms(runtime, dead)]
         _report_health(runtime, causes)
 
     def _update_own_addresses(self, runtime: NodeRuntime) -> None:
@@ -408,9 +408,9 @@ class Reachability:
                 is_elsewhere = added.device not in (shared.index, runtime.link_index[shared.port])
                 is_inside = shared.network and part[0] in shared.network and part.prefixlen > shared.network.prefixlen
                 if is_elsewhere and is_inside and part.num_addresses > 1:
-                    yield _overlap_fault(runtime, shared, added)
+                    yield _build_overlap_fault(runtime, shared, added)
 
-    def _alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
+    def _list_alarms(self, runtime: NodeRuntime, faults: list[PortFault], enslaved: list[str]) -> Iterator[Alarm]:
         for port in enslaved:
             kind = runtime.enslaved[port]
             yield Alarm(
@@ -431,7 +431,7 @@ class Reachability:
             if runtime.holds_addresses():
                 yield Alarm(f"unreachable_{port}", "critical", fault.text, fault.remedy)
             elif port in runtime.link_index:
-                if fault.is_over:  # it is still there, or it would have been forgotten
+                if fault.is_over:  # the fault still exists, because ended faults were removed
                     yield Alarm(f"routing_{port}", "warning", fault.text, fault.remedy)
                 yield Alarm(
                     f"unreachable_{port}",
@@ -462,7 +462,7 @@ class Reachability:
             )
 
 
-def _overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
+def _build_overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
     """Return the fault of an overlapping address. It is certain if guests are known in that part."""
     part = ip_interface(str(added)).network
     guests = runtime.requests.neighbours(shared.index, family_of(part[0].packed))
@@ -480,7 +480,7 @@ def _overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAdd
 
 
 def _report_health(runtime: NodeRuntime, port_faults: list[tuple[CauseKind, str]]) -> None:
-    """Report these faults of ports to the decision core, and the end of all others that it does not see itself."""
+    """Report these port faults to the decision core, and clear the others that it does not detect itself."""
     core = runtime.core
     ports = core.plan.ports + core.plan.further_ports
     causes = {Cause(kind, min(ports.index(port), MAX_PORT_INDEX)) for kind, port in port_faults if port in ports}
@@ -494,7 +494,7 @@ def _report_health(runtime: NodeRuntime, port_faults: list[tuple[CauseKind, str]
         runtime.dispatch(events.HealthReport(cause, cause in causes))
 
 
-def _carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
+def _list_carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
     for name in dead:
         if name not in runtime.missing:
             yield Alarm(
@@ -505,7 +505,7 @@ def _carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alarm]:
             )
 
 
-def _unanswered_ping_faults(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
+def _list_ping_faults(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
     """Yield the faults that the peer's pings found. A pure uplink port may legitimately be closed."""
     core = runtime.core
     if not runtime.holds_addresses() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:

@@ -21,12 +21,13 @@ MAX_REAPPEARANCES = 3
 REAPPEARANCE_WINDOW_S = 30.0
 
 
-def find_strays(
+def find_stray_addresses(
     shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress], active: bool
 ) -> list[KernelAddress]:
     """Return each copy of a shared address that this gateway must not have, whatever its port and prefix length."""
     lengths = {address.key: address.interface.network.prefixlen for address in shared}
-    unique = {text for _device, text in lengths if not text.startswith("fe80:")}  # each link has its own of these
+    # Link-local addresses may exist on every link.
+    unique = {text for _device, text in lengths if not text.startswith("fe80:")}
 
     def is_stray(copy: KernelAddress) -> bool:
         if (length := lengths.get((copy.device, copy.address))) is not None:
@@ -36,7 +37,9 @@ def find_strays(
     return [copy for copy in in_kernel if is_stray(copy)]
 
 
-def find_misordered(shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress]) -> list[KernelAddress]:
+def find_misordered_addresses(
+    shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress]
+) -> list[KernelAddress]:
     """Return the IPv4 addresses that precede the one that is to be the source in their network.
 
     ``masquerade`` takes a port's first address in the router's network, or else its very first one. The kernel puts a
@@ -65,7 +68,7 @@ def find_misordered(shared: Sequence[SharedAddress], in_kernel: Sequence[KernelA
 
 
 class Reconciler:
-    """Keeps the shared addresses on the active gateway, in their order, and every copy of them off both gateways."""
+    """Keeps the shared addresses on the active gateway in the right order, and removes stray copies."""
 
     def __init__(self, requests: RequestSocket, lease: AddressLease, writer: StoreWriter) -> None:
         self._requests = requests
@@ -83,7 +86,7 @@ class Reconciler:
         self._settled: list[Key] = []
 
     def run(self, active: bool, now: float) -> bool:
-        """Compare and repair. Return whether an address has come back, and is to be announced.
+        """Repair the kernel's addresses. Return whether an address was restored and must be announced.
 
         :raises NetworkError: the kernel refused.
         """
@@ -91,22 +94,24 @@ class Reconciler:
         self.due_at = now + INTERVAL_S
         in_kernel = self._requests.addresses()
         self.own = [copy for copy in in_kernel if copy.address not in self.shared]
-        if strays := find_strays(lease.addresses, in_kernel, active):
-            in_kernel = self._remove(strays, active, now)
+        if strays := find_stray_addresses(lease.addresses, in_kernel, active):
+            in_kernel = self._remove_addresses(strays, active, now)
         if not active:
             return False
         # Each renewal tries the refused ones again.
-        if missing := lease.keys - set(_keys(in_kernel)) - lease.refused.keys():
+        if missing := lease.keys - set(_list_address_keys(in_kernel)) - lease.refused.keys():
             lease.hold()
             in_kernel = self._requests.addresses()
         # Once only: a secondary of an own address never gets ahead, and each attempt wakes the reconciler again.
-        if _keys(in_kernel) != self._settled and (ahead := find_misordered(lease.addresses, in_kernel)):
+        if _list_address_keys(in_kernel) != self._settled and (
+            ahead := find_misordered_addresses(lease.addresses, in_kernel)
+        ):
             lease.remove(ahead)
             lease.hold()
             in_kernel = self._requests.addresses()
-        self._settled = _keys(in_kernel)
+        self._settled = _list_address_keys(in_kernel)
         if back := missing.intersection(self._settled):
-            self._record(
+            self._log_repair(
                 Sentence("A shared address was missing from its interface and has been restored"),
                 (key[1] for key in back),
                 now,
@@ -114,18 +119,18 @@ class Reconciler:
         return bool(back)
 
     def persistent_stray(self, now: float) -> str:
-        """Return a copy that comes back again and again, or cannot be removed; "" if there is none."""
+        """Return a stray address that keeps returning or cannot be removed; "" if there is none."""
         if not self._strays:  # the usual case, checked every second
             return ""
         times = Counter(stray for at, stray in self._strays if now - at < REAPPEARANCE_WINDOW_S)
         return next((stray for stray, count in times.items() if count >= MAX_REAPPEARANCES), "")
 
-    def _remove(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
-        """Remove copies, and return what the kernel has then."""
+    def _remove_addresses(self, strays: list[KernelAddress], active: bool, now: float) -> list[KernelAddress]:
+        """Remove stray addresses, and return the kernel's remaining addresses."""
         self.due_at = now
         self._strays.append((now, str(strays[0])))
         if not active:
-            self._lease.release()  # with its routes and virtual MACs
+            self._lease.release()  # this also removes the routes and virtual MACs
         self._lease.remove(strays)
         in_kernel = self._requests.addresses()
         if gone := set(strays) - set(in_kernel):
@@ -134,10 +139,10 @@ class Reconciler:
                 if active
                 else Sentence("A shared address was found on the passive gateway and has been removed")
             )
-            self._record(text, map(str, gone), now)
+            self._log_repair(text, map(str, gone), now)
         return in_kernel
 
-    def _record(self, text: str, addresses: Iterable[str], now: float) -> None:
+    def _log_repair(self, text: str, addresses: Iterable[str], now: float) -> None:
         self.repairs += 1
         evidence = tuple(sorted(addresses))
         summary = f"{text} {evidence}"
@@ -147,5 +152,5 @@ class Reconciler:
             self._writer.record("mended", "warning", text, evidence)
 
 
-def _keys(in_kernel: list[KernelAddress]) -> list[Key]:
+def _list_address_keys(in_kernel: list[KernelAddress]) -> list[Key]:
     return [(copy.device, copy.address) for copy in in_kernel]

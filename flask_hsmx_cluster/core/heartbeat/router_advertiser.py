@@ -48,7 +48,7 @@ MAX_OTHER_ROUTER_AGE_S = 1800.0
 
 
 class Wire(Protocol):
-    """See :class:`~flask_hsmx_cluster.core.linux.router_advertisement.AdvertisingSocket`."""
+    """The interface of :class:`~flask_hsmx_cluster.core.linux.router_advertisement.AdvertisingSocket`."""
 
     def fileno(self) -> int: ...
 
@@ -274,7 +274,7 @@ class Advertiser:
 
 def _record_other_router(port: _Port, router: OtherRouter, now: float) -> None:
     if router.address == str(port.plan.source):
-        return  # the other gateway
+        return  # the advertisement comes from the other gateway
     port.others = {address: until for address, until in port.others.items() if until > now}
     if router.lifetime_s == 0:
         port.others.pop(router.address, None)

@@ -80,10 +80,10 @@ class WatchedPort:
     mute: bool = False
 
 
-def udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
-    """Return the UDP paths by name, and those on their former ends where these are being changed.
+def create_udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
+    """Return the UDP paths by name, and the paths on the old addresses of links that are being changed.
 
-    The former ends come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
+    The old addresses come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
     """
     paths = {}
     former = {}
@@ -152,7 +152,7 @@ class NodeRuntime:
         #: The kind of device that a port is part of, by port.
         self.enslaved: dict[str, str] = {}
         self.with_carrier: set[str] = set()
-        self.forwards = False  #: for the heartbeats, as :mod:`.reachability` has found
+        self.forwards = False  #: the kernel forwards, as :mod:`.reachability` found; sent in heartbeats
         self._renewal_error = ""
         self._reference_at = boot_time_s()  # not probed yet, which is not a fault
         self.references_unprobed = False
@@ -273,7 +273,7 @@ class NodeRuntime:
                 if (active or kind == RTM_NEWADDR) and not needs_repair:
                     address = kernel_address(body)
                     needs_repair = address is not None and address.address in self.reconciler.shared
-        if needs_repair:  # once, however many there are
+        if needs_repair:  # reconcile once, however many events arrived
             self.reconcile()
 
     def _handle_link_message(self, kind: int, body: memoryview) -> None:
@@ -291,7 +291,7 @@ class NodeRuntime:
                 return
         if kind == RTM_NEWLINK and link.name in self.link_index:
             self.stale = True
-        elif kind == RTM_DELLINK:  # perhaps a virtual MAC's
+        elif kind == RTM_DELLINK:  # the device may be that of a virtual MAC
             self.stale |= any(device == link.device for device, _address in self.lease.keys)
 
     def record_link(self, name: str, link: KernelLink) -> None:
@@ -305,7 +305,8 @@ class NodeRuntime:
             self.enslaved[name] = link.part_of
         # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
         port = self.watched.get(name) or self.reference_ports.get(name)
-        if port is not None and len(link.mac) == 6 and link.mac != port.mac:  # a tunnel has none, or an IP address
+        # A tunnel has no MAC, or reports an IP address instead.
+        if port is not None and len(link.mac) == 6 and link.mac != port.mac:
             port.mac = port.wire.mac = link.mac
             self.stale = True
 
@@ -323,7 +324,7 @@ class NodeRuntime:
         if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
             return  # the kernel may have them from this agent's predecessor
         if self.holds_addresses() and core.is_lease_expired(now + 0.05):
-            return  # lapsed, or about to: the core decides, never the reconciler
+            return  # the lease has expired or is about to; only the core may renew it
         try:
             if self.reconciler.run(self.holds_addresses(), now):
                 self._announce()
@@ -371,13 +372,13 @@ class NodeRuntime:
                 case events.Release():
                     self._release()
                 case events.Renew():
-                    self._renew()
+                    self._renew_lease()
                 case events.Extend():
-                    self._extend(effect.lease_s)
+                    self._extend_lease(effect.lease_s)
                 case events.Announce():
                     self._announce(effect.again)
                 case events.ReserveTerms():
-                    self._reserve(effect.upto)
+                    self._reserve_terms(effect.upto)
                 case events.PromoteData():
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
                         self.dispatch(
@@ -419,7 +420,7 @@ class NodeRuntime:
         beat = self._build_heartbeat(kind, motive)
         now = boot_time_s()
         paths: list[UdpPath | EthernetPath] = [*self.udp.values(), *self.former.values(), *self.ethernet.values()]
-        # All are signed first: they arrive together then, and wake the peer once.
+        # Sign all datagrams before sending, so that they arrive together and wake the peer only once.
         datagrams = [(path, self.codec.encode(beat, path.tag, now)) for path in paths if not only or path.name in only]
         for path, datagram in datagrams:
             path.send(datagram)
@@ -510,13 +511,13 @@ class NodeRuntime:
                 Sentence("The saved term could not be deleted: %(why)s", why=cause_of(error)),
             )
 
-    def _renew(self) -> None:
+    def _renew_lease(self) -> None:
         before = boot_time_s()
         refused = set(self.lease.refused)
         try:
             self.lease.renew()
         except NetworkError as error:
-            if error.message != self._renewal_error:  # it is tried again several times a second
+            if error.message != self._renewal_error:  # the renewal is retried several times a second
                 self._renewal_error = error.message
                 self.writer.record(
                     "renew_failed", "critical", Sentence("The lease could not be renewed: %(why)s", why=error.message)
@@ -540,7 +541,7 @@ class NodeRuntime:
             again = any(refusal.times > 1 for refusal in self.lease.refused.values())
             self.dispatch(events.HealthReport(REFUSED, again))
 
-    def _extend(self, lease_s: float) -> None:
+    def _extend_lease(self, lease_s: float) -> None:
         """Extend the lease of all addresses over a restart of the agent."""
         try:
             self.lease.hold_for(int(lease_s))
@@ -563,7 +564,7 @@ class NodeRuntime:
         neighbours = {name: port.neighbours.latest(MAX_UNICAST) for name, port in self.core.ports.items() if again}
         self.announcer.announce(self.frames, neighbours, again, boot_time_s())
 
-    def _reserve(self, upto: int) -> None:
+    def _reserve_terms(self, upto: int) -> None:
         def write() -> None:
             self.writer.store.terms.reserve(upto)
             self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime

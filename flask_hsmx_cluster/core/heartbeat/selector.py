@@ -21,7 +21,7 @@ READY_PER_TURN = 40
 
 
 class LoopSilent(AgentUnavailable, TimeoutError):
-    """The loop did not run a call, and will not."""
+    """The loop did not run a call in time, and will never run it."""
 
 
 class LoopEnded(LoopSilent):
@@ -29,7 +29,7 @@ class LoopEnded(LoopSilent):
 
 
 class Selector:
-    """One thread waits and runs the calls. Any thread may make a call."""
+    """Waits for descriptors on the loop's thread, and runs the calls that other threads submit."""
 
     def __init__(self) -> None:
         self._epoll = select.epoll()
@@ -56,7 +56,7 @@ class Selector:
         except TimeoutError:
             if future.done():  # the call itself has raised TimeoutError
                 raise
-            future.cancel()  # its caller counts it as failed: it must not be carried out later
+            future.cancel()  # the caller treats the call as failed, so it must not run later
             raise LoopSilent(
                 Sentence("The agent's heartbeat loop did not respond within %(seconds)s s.", seconds=f"{timeout_s:g}"),
                 Sentence("Try again."),
@@ -67,7 +67,7 @@ class Selector:
         os.eventfd_write(self._wakeup, 1)
 
     def _refuse_calls(self) -> None:
-        with contextlib.suppress(IndexError):  # another thread refuses them, too
+        with contextlib.suppress(IndexError):  # another thread is cancelling the pending calls too
             while True:
                 _work, future = self._calls.popleft()
                 if future.set_running_or_notify_cancel():

@@ -49,7 +49,7 @@ class ActiveTerm:
 
 
 class TermMemory:
-    """Remembers one term at most.
+    """Stores the current active term in a file, so that it survives a restart of the agent.
 
     :param path: the file, in a directory into which nobody else can write.
     """
@@ -60,8 +60,8 @@ class TermMemory:
 
     @classmethod
     def of(cls, state_dir: str | Path) -> TermMemory:
-        """Return the memory of the gateway with this state directory."""
-        return cls(_own_directory(Path(state_dir, MEMORY_LINK)) / "reign")
+        """Return the term memory of the gateway with this state directory."""
+        return cls(_ensure_private_directory(Path(state_dir, MEMORY_LINK)) / "reign")
 
     def remember(self, term: ActiveTerm) -> None:
         """Remember a term, in place of an earlier one.
@@ -97,7 +97,7 @@ class TermMemory:
         return term if valid and (boot_id, term.node, term.cluster) == (self._boot_id, node, cluster) else None
 
 
-def _own_directory(link: Path) -> Path:
+def _ensure_private_directory(link: Path) -> Path:
     """Return the shared-memory directory behind a link, or a new one if another user has taken its name.
 
     Shared memory is world-writable, so the name is unpredictable and the directory stays until reboot.
@@ -139,7 +139,7 @@ def reserve_initial_terms(writer: StoreWriter, draw: Callable[[int], int] = secr
         return first, first - 1
 
 
-def start_conditions(
+def build_start_conditions(
     node: str,
     terms: tuple[int, int],
     last: ActiveTerm | None,

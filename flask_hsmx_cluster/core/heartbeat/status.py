@@ -15,7 +15,7 @@ from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStat
 from ..i18n.sentence import Sentence, joined
 from ..linux.clock import boot_time_s
 from .datagram import DropReason
-from .proofs import no_peer, pair_proofs
+from .proofs import list_pair_proofs, no_peer
 
 if TYPE_CHECKING:
     from ..health.data_freshness import DataFreshness
@@ -88,9 +88,9 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             else Sentence("No action is needed. A failover is not possible until it is back."),
         )
     elif core.plan.peer:
-        yield from _path_alarms(runtime, now)
-        yield from _peer_fault_alarms(core, now)
-        yield from _arbiter_alarms(core, now)
+        yield from _list_path_alarms(runtime, now)
+        yield from _list_peer_fault_alarms(core, now)
+        yield from _list_arbiter_alarms(core, now)
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
             yield Alarm(
@@ -177,20 +177,20 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             Sentence("The database does not answer, or its shared data cannot be used."),
             Sentence("Check PostgreSQL on this gateway."),
         )
-    yield from _data_alarms(runtime, now)
-    yield from _stale_alarms(core, freshness)
+    yield from _list_data_alarms(runtime, now)
+    yield from _list_stale_data_alarms(core, freshness)
     if core.phase in (Phase.HOLDING, Phase.WAITING) and not peer_restarting:
         yield Alarm(
             "hold",
             "critical",
-            _phase_text(core),
+            _describe_phase(core),
             Sentence("Check the cables between the gateways. No manual failover is needed.")
             if core.phase is Phase.HOLDING
             else Sentence("Check the cables of both gateways. Force a takeover only if the other gateway is off."),
         )
 
 
-def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
+def _list_arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
     peer = core.peer
     fresh = core.peer_at is not None and now - core.peer_at < core.plan.timing.path_down_s
     if peer is not None and fresh and peer.arbiter is not core.arbiter.use:
@@ -207,9 +207,9 @@ def _arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:
         )
 
 
-def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
-    down = [name for name, path in core.paths.items() if _path_state(core, path, now) == "down"]
+    down = [name for name, path in core.paths.items() if _get_path_state(core, path, now) == "down"]
     if down and len(down) == len(core.paths):
         yield Alarm(
             "peer",
@@ -249,13 +249,13 @@ def _path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             )
 
 
-def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
+def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
     """Yield those faults of the other gateway that cause alarms here, so that the operator looks there."""
     if core.peer is None or not core.peer_up():
         return
     peer = core.plan.peer_name
     causes = core.peer.causes
-    silent_ports = {path.path.port for path in core.paths.values() if _path_state(core, path, now) == "down"}
+    silent_ports = {path.path.port for path in core.paths.values() if _get_path_state(core, path, now) == "down"}
     for index, name in enumerate(core.plan.ports):
         if name not in silent_ports:
             continue
@@ -282,7 +282,7 @@ def _peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
         )
 
 
-def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
+def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
     core = runtime.core
     since = degraded_since(core)
     heard = core.peer_at is not None and now - core.peer_at < DEGRADED_ALARM_DELAY_S
@@ -304,7 +304,7 @@ def _data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         )
 
 
-def _stale_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
+def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
     peer = core.plan.peer_name
     since = freshness.in_step_at[:16].replace("T", " ")
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
@@ -342,7 +342,7 @@ def _stale_alarms(core: Core, freshness: DataFreshness) -> Iterator[Alarm]:
 
 
 def degraded_since(core: Core) -> float | None:
-    """Return since when (boot time, s) an active gateway of two writes alone; None if it does not."""
+    """Return since when the active gateway's writes are unreplicated, boot time in s; None if they are not."""
     data = core.data
     is_synchronous_pair = core.plan.data and core.plan.synchronous and core.plan.peer
     if not (is_synchronous_pair and core.role is Role.ACTIVE and data.writable and not data.synchronous):
@@ -350,7 +350,7 @@ def degraded_since(core: Core) -> float | None:
     return core.since if data.degraded_since is None else data.degraded_since
 
 
-def _path_state(core: Core, path: PathEvidence, now: float) -> str:
+def _get_path_state(core: Core, path: PathEvidence, now: float) -> str:
     if path.heard_at is None:
         return "down" if now - core.began > 3 * core.plan.timing.path_down_s else "unknown"
     return "down" if path.silent_s(now) > core.plan.timing.path_down_s else "up"
@@ -363,7 +363,7 @@ def snapshot(
     dropped: int,
     freshness: DataFreshness,
 ) -> Snapshot:
-    """Return the heartbeat's part of the verb ``status``."""
+    """Return the heartbeat's part of the node status."""
     if runtime is None:
         return {
             "node": {
@@ -402,18 +402,18 @@ def snapshot(
             "why": core.why,
             "term": core.term.counter,
             "phase": core.phase.name.lower(),
-            "phase_text": _phase_text(core),
+            "phase_text": _describe_phase(core),
             "maintenance_left_s": maintenance_left_s,
-            "health": _health_status(frozenset(core.health.causes), core),
+            "health": _build_health_status(frozenset(core.health.causes), core),
         },
-        "peer": _peer_status(core, now),
-        "paths": [_path_status(runtime, path, now) for path in core.paths.values()],
-        "virtual_ips": [_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
+        "peer": _build_peer_status(core, now),
+        "paths": [_build_path_status(runtime, path, now) for path in core.paths.values()],
+        "virtual_ips": [_build_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
         "router_advertisements": runtime.advertiser.status(now),
         "alarms": registry.as_dicts(now),
-        "pair_proofs": list(pair_proofs(core, now)),
-        "preference": _preference_status(core),
-        "data": _commit_status(runtime, now, freshness),
+        "pair_proofs": list(list_pair_proofs(core, now)),
+        "preference": _build_preference_status(core),
+        "data": _build_commit_status(runtime, now, freshness),
         "arbiter": core.arbiter.reply.name.lower() if core.arbiter.reply is not None else None,
         "counters": {
             **{refusal.value: 0 for refusal in DropReason},
@@ -425,18 +425,18 @@ def snapshot(
     }
 
 
-def _health_status(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
+def _build_health_status(causes: frozenset[Cause], core: Core) -> list[HealthStatus]:
     return [
         {
             "key": f"{cause.kind.name.lower()}_{cause.port}",
-            "text": tables.in_words([cause], core.plan),
+            "text": tables.describe_causes([cause], core.plan),
             "moves": True,
         }
         for cause in sorted(causes)
     ]
 
 
-def _peer_status(core: Core, now: float) -> PeerStatus | None:
+def _build_peer_status(core: Core, now: float) -> PeerStatus | None:
     if not core.plan.peer:
         return None
     beat = core.peer
@@ -447,17 +447,17 @@ def _peer_status(core: Core, now: float) -> PeerStatus | None:
         "role": ROLE_NAMES[beat.role] if beat and fresh else "unknown",
         "heard_ms": None if core.peer_at is None else round((now - core.peer_at) * 1000, 1),
         "patience_ms": round(core.stalls.dead_time_s() * 1000),
-        "health": _health_status(beat.causes, core) if beat and fresh else [],
+        "health": _build_health_status(beat.causes, core) if beat and fresh else [],
         "maintenance": bool(beat and fresh and beat.maintenance),
         "revision": beat.revision if beat else 0,
         "term": beat.term.counter if beat else 0,
     }
 
 
-def _path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
+def _build_path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathStatus:
     core = runtime.core
     udp = runtime.udp.get(path.path.name)
-    state = _path_state(core, path, now)
+    state = _get_path_state(core, path, now)
     why = ""
     if state == "down":
         why = (udp.problem if udp else "") or Sentence("no heartbeats arrive")
@@ -475,24 +475,24 @@ def _path_status(runtime: NodeRuntime, path: PathEvidence, now: float) -> PathSt
     }
 
 
-def _virtual_ip_status(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
+def _build_virtual_ip_status(runtime: NodeRuntime, vip: VirtualIP, now: float) -> VirtualIPStatus:
     core = runtime.core
-    held = core.role is Role.ACTIVE and core.renewed_at is not None
+    is_claimed = core.role is Role.ACTIVE and core.renewed_at is not None
     refusals = {address: refusal.why for (_device, address), refusal in runtime.lease.refused.items()}
-    reading, text = _describe_virtual_ip(core, core.ports[vip.port], held, now)
-    if held and (why := refusals.get(str(vip.address.ip))):
-        held = False
+    reading, text = _describe_virtual_ip(core, core.ports[vip.port], is_claimed, now)
+    if is_claimed and (why := refusals.get(str(vip.address.ip))):
+        is_claimed = False
         reading = "refused"
         text = Sentence("this gateway's kernel refuses it: %(why)s", why=why)
-    return {"address": str(vip.address), "port": vip.port, "held": held, "reading": reading, "text": text}
+    return {"address": str(vip.address), "port": vip.port, "held": is_claimed, "reading": reading, "text": text}
 
 
-def _describe_virtual_ip(core: Core, port: PortEvidence, held: bool, now: float) -> tuple[str, str]:
+def _describe_virtual_ip(core: Core, port: PortEvidence, is_claimed: bool, now: float) -> tuple[str, str]:
     if port.conflict(now):
         return "conflict", Sentence("another device (%(mac)s) uses it too", mac=port.conflict_mac.hex(":"))
     no_carrier = Sentence("%(port)s has no carrier", port=port.port)
     peer = core.plan.peer_name
-    if held:
+    if is_claimed:
         return ("held", Sentence("held by this gateway")) if port.carrier else ("no_carrier", no_carrier)
     reading = port.reading(now - 1.5, not core.peer_was_active, core.peer_at)
     texts = {
@@ -506,7 +506,7 @@ def _describe_virtual_ip(core: Core, port: PortEvidence, held: bool, now: float)
     return reading.value, texts[reading.value]
 
 
-def _commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> CommitStatus:
+def _build_commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> CommitStatus:
     core = runtime.core
     since = degraded_since(core)
     return {
@@ -514,11 +514,11 @@ def _commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshness) -
         "wants_synchronous": core.plan.synchronous,
         "degraded_since_s": None if since is None else round(now - since, 1),
         "follower": runtime.database.follower if core.role is Role.ACTIVE else None,
-        "stale": _stale_data_status(core, freshness, now),
+        "stale": _build_stale_data_status(core, freshness, now),
     }
 
 
-def _stale_data_status(core: Core, freshness: DataFreshness, now: float) -> StaleDataStatus | None:
+def _build_stale_data_status(core: Core, freshness: DataFreshness, now: float) -> StaleDataStatus | None:
     """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
     waits = core.passive.waits_for_data()
     if not waits and not (core.role is Role.ACTIVE and core.behind):
@@ -527,7 +527,7 @@ def _stale_data_status(core: Core, freshness: DataFreshness, now: float) -> Stal
     return {"in_step_at": freshness.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
 
 
-def _phase_text(core: Core) -> str:
+def _describe_phase(core: Core) -> str:
     peer = core.plan.peer_name
     arbiter = core.arbiter
     if core.passive.waits_for_data():
@@ -550,8 +550,8 @@ def _phase_text(core: Core) -> str:
     return PHASE_TEXTS[core.phase]
 
 
-def _preference_status(core: Core) -> PreferenceStatus | None:
-    """Return which gateway is preferred, and when it takes over again; None: none is."""
+def _build_preference_status(core: Core) -> PreferenceStatus | None:
+    """Return the preferred gateway and the time of the failback; None if no gateway is preferred."""
     preference = core.preference
     plan = core.plan
     if not plan.preferred or not plan.peer:

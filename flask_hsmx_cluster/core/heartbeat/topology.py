@@ -66,7 +66,7 @@ class EthernetPlan:
 
 @dataclass(frozen=True)
 class PlannedAddress:
-    """An address that is on the active gateway only, with where it comes from.
+    """An address that only the active gateway holds, and the setting that it comes from.
 
     :param alias: one of many: an IP alias.
     :param virtual_mac: it goes on the port's virtual MAC. Where one virtual IP of a port does, networks and aliases
@@ -113,7 +113,7 @@ def watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
     return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
 
 
-def reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
+def list_reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[str, list[str]]:
     """Return the reference addresses to probe on each port: those in one of its shared or own networks.
 
     The upstream router's port usually has no shared address.
@@ -127,7 +127,7 @@ def reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> dict[s
         networks = [entry.address.network for entry in shared.get(name, ()) if not entry.alias]
         networks += [address.interface.network for address in port.addresses if address.interface.ip not in ours]
         near = [str(ip) for ip in settings.advanced.references if any(ip in network for network in networks)]
-        if near and port.mac.count(":") == 5:  # others have no ARP
+        if near and port.mac.count(":") == 5:  # ports without an Ethernet MAC have no ARP
             references[name] = near
     return references
 
@@ -165,16 +165,16 @@ def virtual_mac_of(settings: Settings, port: str) -> str:
 
 
 def udp_paths(membership: Membership, udp_port: int) -> list[UdpPlan]:
-    """Return the UDP paths: each link whose both ends are known."""
-    former = _link_ends(membership, membership.there, udp_port) if membership.there else {}
+    """Return a UDP path for each link whose two addresses are known."""
+    former = _get_link_ends(membership, membership.there, udp_port) if membership.there else {}
     return [
         UdpPlan(kind, path_tag(kind), ends, former[kind] if former.get(kind, ends) != ends else None)
-        for kind, ends in _link_ends(membership, membership.settings, udp_port).items()
+        for kind, ends in _get_link_ends(membership, membership.settings, udp_port).items()
     ]
 
 
-def _link_ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
-    """Return own and other end of each link whose both ends are known, by its kind."""
+def _get_link_ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
+    """Return this gateway's and the peer's address of each fully configured link, by kind of link."""
     peer = membership.settings.peer_of(membership.node_id)
     ends = {}
     for link in settings.links:
@@ -185,7 +185,7 @@ def _link_ends(membership: Membership, settings: Settings, udp_port: int) -> dic
     return ends
 
 
-def ethernet_paths(membership: Membership) -> list[EthernetPlan]:
+def plan_ethernet_paths(membership: Membership) -> list[EthernetPlan]:
     """Return the Ethernet paths: one on each watched port, once there is a peer."""
     if membership.settings.peer_of(membership.node_id) is None:
         return []
@@ -195,7 +195,7 @@ def ethernet_paths(membership: Membership) -> list[EthernetPlan]:
     ]
 
 
-def core_plan(
+def build_core_plan(
     membership: Membership,
     udp_port: int,
     peer_macs: Mapping[str, str],
@@ -219,7 +219,7 @@ def core_plan(
                 Path(path.name, path.name, path.ends.device, direct=path.name in ("sync", "backup"))
                 for path in udp_paths(membership, udp_port)
             ),
-            *(Path(path.name, "ethernet", path.port) for path in ethernet_paths(membership)),
+            *(Path(path.name, "ethernet", path.port) for path in plan_ethernet_paths(membership)),
         ),
         ports=ports,
         further_ports=tuple(shared_by_port(settings))[len(ports) :],
@@ -241,7 +241,7 @@ def create_codec(membership: Membership, incarnation: bytes) -> Codec:
     """Return the codec of a membership."""
     peer = membership.settings.peer_of(membership.node_id)
     return Codec(
-        cluster=_cluster_bytes(membership),
+        cluster=_encode_cluster_id(membership),
         node=bytes.fromhex(membership.node_id),
         peer=bytes.fromhex(peer.node_id) if peer else b"",
         keys={key.key_id: key.secret for key in membership.keys},
@@ -254,8 +254,8 @@ def create_codec(membership: Membership, incarnation: bytes) -> Codec:
 def create_eviction_notice(membership: Membership) -> EvictionNotice:
     """Return the codec of this cluster's eviction notices."""
     keys, retired = ({key.key_id: key.secret for key in ring} for ring in (membership.keys, membership.retired))
-    return EvictionNotice(_cluster_bytes(membership), keys, retired)
+    return EvictionNotice(_encode_cluster_id(membership), keys, retired)
 
 
-def _cluster_bytes(membership: Membership) -> bytes:
+def _encode_cluster_id(membership: Membership) -> bytes:
     return hashlib.sha256(membership.settings.cluster_id.encode()).digest()[:8]

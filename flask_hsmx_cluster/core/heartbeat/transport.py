@@ -41,7 +41,7 @@ class UdpPath:
         self._socket: socket.socket | None = None
         self._inbox: Inbox  #: set with the socket
         self.problem: str = Sentence("not opened yet")
-        #: Its ends are being changed, and the other gateway was last heard over the new ones: nothing is sent here.
+        #: True if the link's addresses are being changed and the peer already uses the new ones. Nothing is sent then.
         self.quiet = False
 
     def fileno(self) -> int | None:

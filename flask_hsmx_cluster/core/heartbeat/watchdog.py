@@ -13,18 +13,18 @@ class Watchdog:
     """Tells systemd that the loop is alive, if systemd asked for it."""
 
     def __init__(self) -> None:
-        _notify(b"READY=1")
+        _notify_systemd(b"READY=1")
 
     def ping(self) -> None:
-        _notify(b"WATCHDOG=1")
+        _notify_systemd(b"WATCHDOG=1")
 
 
 def ending() -> None:
     """Tell systemd that the agent is stopping, and switch its watchdog off. The unit's stop timeout applies."""
-    _notify(b"STOPPING=1\nWATCHDOG_USEC=0")
+    _notify_systemd(b"STOPPING=1\nWATCHDOG_USEC=0")
 
 
-def _notify(text: bytes) -> None:
+def _notify_systemd(text: bytes) -> None:
     if address := os.environ.get("NOTIFY_SOCKET", ""):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
             try:

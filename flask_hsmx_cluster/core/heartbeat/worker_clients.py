@@ -52,7 +52,7 @@ ARBITER_REPLIES = {"granted": ArbiterReply.GRANTED, "denied": ArbiterReply.DENIE
 
 
 class WorkerLink(Protocol):
-    """The fast socket of a ``WorkerProcess``."""
+    """The non-blocking socket to a ``WorkerProcess``."""
 
     def fileno(self) -> int | None: ...
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool: ...
@@ -93,7 +93,8 @@ class DatabaseClient:
         #: the peer's last replication state
         self.follower: FollowerReport | None = None
         self._filling_until = 0.0
-        self._trouble: dict[str, Trouble] = {}  # by verb: some are repeated with each heartbeat
+        # Failures by request, because some requests are repeated with each heartbeat.
+        self._trouble: dict[str, Trouble] = {}
 
     @property
     def shared(self) -> bool:
@@ -137,7 +138,7 @@ class DatabaseClient:
         return self._post(Demote())
 
     def set_synchronous(self, on: bool) -> bool:
-        """Ask to let commits wait for the peer, or no longer."""
+        """Ask the worker to switch synchronous commits on or off."""
         return self._post(SetSynchronous(on=on))
 
     def receive(self) -> list[events.Event] | None:
@@ -167,7 +168,7 @@ class DatabaseClient:
         self._log_result(str(message["verb"]), text)
         match message["verb"]:
             case "promote" | "renew" | "is_synchronous" if message["term"] != self._term.counter:
-                return []  # it belongs to an earlier term
+                return []  # the reply belongs to an earlier term
             case "promote":
                 self._granted = self._term if ok else self._granted
                 return [events.DataPromoted(self._term, ok, text)]
@@ -298,9 +299,9 @@ class ArbiterClient:
     def __init__(self, link: WorkerLink | None, required: bool = False) -> None:
         self.link = link
         self.use = ArbiterUse.NONE if link is None else ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
-        self.answers: bool | None = None  #: whether it answered last; None: not known yet
-        self.text = ""  #: why not, in words
-        self.since = boot_time_s()  #: since when that is so, boot time in s
+        self.answers: bool | None = None  #: whether the arbiter answered the last request; None if unknown
+        self.text = ""  #: why the arbiter is unreachable
+        self.since = boot_time_s()  #: when the reachability last changed, boot time in s
 
     def fileno(self) -> int | None:
         return self.link.fileno() if self.link else None
@@ -320,10 +321,10 @@ class ArbiterClient:
         """Return the worker's messages as events; None when the process has gone."""
         received = _receive_events(self.link, self._parse_message)
         if received is None:
-            self.seen(None, Sentence("the arbiter client is restarting"))
+            self.record_reachability(None, Sentence("the arbiter client is restarting"))
         return received
 
-    def seen(self, answers: bool | None, text: str) -> None:
+    def record_reachability(self, answers: bool | None, text: str) -> None:
         """Record whether the arbiter is reachable."""
         if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
             self.since = boot_time_s()
@@ -332,7 +333,7 @@ class ArbiterClient:
 
     def _parse_message(self, message: Json) -> list[events.Event]:
         if message["event"] == "seen":
-            self.seen(message["answers"] is True, str(message["text"])[:MAX_TEXT])
+            self.record_reachability(message["answers"] is True, str(message["text"])[:MAX_TEXT])
             return []
         reply = ARBITER_REPLIES[message["word"]]
         at = float(message["at"])

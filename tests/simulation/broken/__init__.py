@@ -1,1 +1,1 @@
-"""Broken cores: the shipped decision code with one thing wrong, to see that the checks can fail."""
+"""Broken cores: the decision code with one deliberate defect each, to prove that the checks can fail."""

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from .cores import all_cores
-from .draw import draw
+from .draw import draw_mutants
 from .mutation_runner import MINUTES, SEEDS, MutationRunner
 
 
@@ -28,7 +28,7 @@ def main() -> int:
     parser.add_argument("--draw", type=int, metavar="N", help="judge N mutants drawn by lot instead of the kept ones")
     parser.add_argument("--lot", type=int, default=1, help="with --draw: the seed of the lot (default: 1)")
     options = parser.parse_args()
-    cores = all_cores() if options.draw is None else list(draw(options.lot, options.draw))
+    cores = all_cores() if options.draw is None else list(draw_mutants(options.lot, options.draw))
     if unknown := set(options.names) - {core.name for core in cores}:
         parser.error(f"no such broken core: {', '.join(sorted(unknown))}")
     chosen = [core for core in cores if not options.names or core.name in options.names]

@@ -23,9 +23,9 @@ MUTANTS = Path(__file__).parent / "mutants.toml"
 
 
 class BrokenCore(Protocol):
-    """One thing that is wrong.
+    """One deliberate defect in the decision code.
 
-    ``name`` is unique, ``idea`` says in words what is wrong, ``maker`` who made it; ``text`` is all that it is.
+    ``name`` is unique, ``idea`` describes the defect, ``maker`` is its origin, and ``text`` is its full definition.
     """
 
     @property
@@ -46,7 +46,7 @@ class BrokenCore(Protocol):
 
 @dataclass(frozen=True)
 class Patch:
-    """A unified patch; its first line is the idea."""
+    """A defect given as a unified diff, whose first line describes it."""
 
     path: Path
     maker: str = "hand"
@@ -64,7 +64,7 @@ class Patch:
         return self.text.partition("\n")[0]
 
     def apply(self, root: Path) -> None:
-        # Without fuzz, and never the other way round: a patch that lands elsewhere breaks something else.
+        # No fuzz and no reverse patching: a patch that applies elsewhere would cause a different defect.
         command = ["patch", "--strip=1", "--fuzz=0", "--no-backup-if-mismatch", "--forward", "--reject-file=-"]
         with self.path.open() as text:
             done = subprocess.run(command, cwd=root, stdin=text, capture_output=True, text=True)
@@ -74,7 +74,7 @@ class Patch:
 
 @dataclass(frozen=True)
 class Mutant:
-    """One mutation by cosmic-ray. It is kept as the operator and the line: the occurrence's number changes too often.
+    """One mutation by cosmic-ray, identified by operator and source line, because occurrence numbers change.
 
     :param module: file name within the decision code.
     :param operator: cosmic-ray's name of the operator, without its provider.
@@ -98,14 +98,14 @@ class Mutant:
         source = path.read_text()
         lines = [line.strip() for line in source.splitlines()]
         if lines.count(self.before) == 1:
-            for mutated in _mutations(source, self.operator, lines.index(self.before) + 1):
-                if changed_line(source, mutated) == self.after:
+            for mutated in _generate_mutations(source, self.operator, lines.index(self.before) + 1):
+                if find_changed_line(source, mutated) == self.after:
                     path.write_text(mutated)
                     return
         raise ValueError(f"{self.name}: {self.operator} does not make {self.after!r} in {self.module} any more")
 
 
-class OnLine(Visitor):
+class LineMutator(Visitor):
     """Mutates the ``nth`` place on a line where an operator of cosmic-ray fits."""
 
     def __init__(self, operator: str, line: int, nth: int) -> None:
@@ -118,22 +118,22 @@ class OnLine(Visitor):
             if line == self.line:
                 self.nth -= 1
                 if self.nth < 0:
-                    self.line = 0  # once is enough
+                    self.line = 0  # mutate only one position
                     return self.operator.mutate(node, index)
         return node
 
 
-def _mutations(source: str, operator: str, line: int) -> Iterator[str]:
-    """Yield what an operator makes of a line, one place after the other."""
+def _generate_mutations(source: str, operator: str, line: int) -> Iterator[str]:
+    """Yield the mutated source for each position on a line where the operator applies."""
     for nth in range(len(source)):
-        visitor = OnLine(operator, line, nth)
+        visitor = LineMutator(operator, line, nth)
         mutated = visitor.walk(get_ast(source)).get_code()
         if visitor.line:
             return
         yield mutated
 
 
-def changed_line(source: str, mutated: str) -> str:
+def find_changed_line(source: str, mutated: str) -> str:
     """Return the first line that a mutation has changed, without its indentation."""
     pairs = zip(source.splitlines(), mutated.splitlines(), strict=False)
     return next((after.strip() for before, after in pairs if before != after), "")
@@ -143,10 +143,10 @@ def all_cores() -> list[BrokenCore]:
     """Return the broken cores, in the order of their names, those made by hand first."""
     patches = [Patch(path) for path in sorted(PATCHES.glob("*.patch"))]
     mutants = [Mutant(**entry) for entry in tomllib.loads(MUTANTS.read_text())["mutant"]]
-    return [*patches, *sorted(mutants, key=lambda one: one.name)]
+    return [*patches, *sorted(mutants, key=lambda mutant: mutant.name)]
 
 
-def make_copy(root: Path) -> None:
+def copy_source_tree(root: Path) -> None:
     """Copy the package and its tests below ``root``."""
     leave = shutil.ignore_patterns("__pycache__", "static", "templates", "broken")
     for name in ("flask_hsmx_cluster", "tests"):

@@ -1,4 +1,4 @@
-"""Draws mutants: all that a stated set of cosmic-ray's operators can do to the decision code, in an order by lot."""
+"""Draws random mutants of the decision code, using a fixed set of cosmic-ray's operators."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from cosmic_ray.ast import Visitor, get_ast
 from cosmic_ray.mutating import mutate_code
 from cosmic_ray.plugins import get_operator
 
-from .cores import DECISION, REPOSITORY, Mutant, changed_line
+from .cores import DECISION, REPOSITORY, Mutant, find_changed_line
 
-#: Conditions turned round, joined otherwise, or met at other times. What replaces a comparison by a nonsensical one
-#: (``<`` by ``is``) is left out: any test finds that.
+#: Operators that negate, recombine or shift conditions. Nonsensical replacements (``<`` by ``is``) are omitted, because
+#: any test finds them.
 OPERATORS = (
     "AddNot",
     "NumberReplacer",
@@ -35,7 +35,7 @@ OPERATORS = (
     "ReplaceTrueWithFalse",
     "ReplaceUnaryOperator_Delete_Not",
 )
-#: Where decisions are made. What only passes words on (``events``, ``model``) is not mutated.
+#: The modules that make decisions. Modules that only define data (``events``, ``model``) are not mutated.
 MODULES = (
     "active.py",
     "commit_mode.py",
@@ -48,10 +48,10 @@ MODULES = (
 )
 
 
-def draw(seed: int, count: int) -> Iterator[Mutant]:
-    """Yield ``count`` mutants, always the same of the same source.
+def draw_mutants(seed: int, count: int) -> Iterator[Mutant]:
+    """Yield ``count`` random mutants. The same source always gives the same mutants.
 
-    One is drawn at most once for a line that stands in a module once: else it would not be known again.
+    Only lines that are unique in their module are mutated, each at most once, so that a mutant can be found again.
     """
     lots = []
     for module in MODULES:
@@ -59,16 +59,16 @@ def draw(seed: int, count: int) -> Iterator[Mutant]:
         lines = [line.strip() for line in source.splitlines()]
         unique = {line for line, times in Counter(lines).items() if times == 1}
         for operator in OPERATORS:
-            candidates = [lines[at - 1] for at in positions(source, operator)]
+            candidates = [lines[at - 1] for at in list_mutation_lines(source, operator)]
             lots += [(module, operator, n, line) for n, line in enumerate(candidates) if line in unique]
     random.Random(seed).shuffle(lots)
     for module, operator, occurrence, line in lots[:count]:
         source = (REPOSITORY / DECISION / module).read_text()
-        after = changed_line(source, mutate_code(source, get_operator(f"core/{operator}")(), occurrence))
+        after = find_changed_line(source, mutate_code(source, get_operator(f"core/{operator}")(), occurrence))
         yield Mutant(f"{module[:-3]}_{operator}_{occurrence}", f"{line} -> {after}", module, operator, line, after)
 
 
-def positions(source: str, operator: str) -> list[int]:
+def list_mutation_lines(source: str, operator: str) -> list[int]:
     """Return the line of each occurrence of what an operator of cosmic-ray can mutate."""
 
     class Lines(Visitor):

@@ -14,13 +14,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
 
-from .cores import BrokenCore, make_copy
+from .cores import BrokenCore, copy_source_tree
 
-#: A run, or all scenarios, that have not ended by then never will, s of processor time: a core may ask to be woken for
-#: ever.
+#: Processor time limit of one run or of all scenarios, s. A broken core may loop forever.
 MAX_RUN_S = 120
 MAX_SCENARIOS_S = 600
-#: What is no scenario but more runs.
+#: Test files that are not scenarios, but only more random runs.
 RUNS = ("--ignore=tests/simulation/test_simulator.py", "--ignore=tests/simulation/test_random_faults.py")
 
 
@@ -30,7 +29,7 @@ class NoVerdict(ValueError):
 
 @dataclass(frozen=True)
 class Verdict:
-    """What became of a broken core.
+    """Whether and how a broken core was caught.
 
     :param judge: who caught it: "seed", "scenario", or "" for nobody.
     :param by: the invariant that was broken, or the scenario that failed.
@@ -51,11 +50,11 @@ class Verdict:
 
 
 class Judge:
-    """Runs broken cores until they are caught. A run that the shipped core does not get through either proves nothing.
+    """Runs broken cores until they are caught. A run that also fails with the shipped core does not count.
 
-    :param seeds: so many runs of each at most, before the scenarios have their turn.
+    :param seeds: the maximum number of random runs per core, before the scenarios are run.
     :param minutes: simulated time of each run.
-    :param scenarios: whether they have.
+    :param scenarios: whether the named scenarios are run.
     """
 
     def __init__(self, seeds: int, minutes: float, scenarios: bool = True) -> None:
@@ -74,7 +73,7 @@ class Judge:
         began = time.monotonic()
         with tempfile.TemporaryDirectory(prefix="broken-core-") as directory:
             root = Path(directory)
-            make_copy(root)
+            copy_source_tree(root)
             core.apply(root)
             who = ""
             by = ""
@@ -85,8 +84,9 @@ class Judge:
                     by = run_seed(root, runs, self.minutes)
                 except NoVerdict as failure:
                     by = str(failure)
-                    self._run_shipped(runs)  # anew: what was run before does not tell that it can be run now
-                if by and self.shipped(runs):
+                    # No cached result: an earlier run does not prove that the interpreter works now.
+                    self._run_shipped(runs)
+                if by and self.find_shipped_violation(runs):
                     by = ""
             if by:
                 who = "seed"
@@ -95,7 +95,7 @@ class Judge:
                 self._must_pass(by if "::" in by else "")
         return Verdict(core.name, core.maker, core.idea, who, by, runs, round(time.monotonic() - began, 1))
 
-    def shipped(self, seed: int) -> str:
+    def find_shipped_violation(self, seed: int) -> str:
         """Return which invariant the shipped core breaks in a run, or "" if none."""
         with self._lock:
             if seed not in self._shipped:
@@ -104,12 +104,12 @@ class Judge:
 
     def _run_shipped(self, seed: int) -> str:
         with tempfile.TemporaryDirectory(prefix="shipped-core-") as directory:
-            make_copy(Path(directory))
+            copy_source_tree(Path(directory))
             return run_seed(Path(directory), seed, self.minutes)
 
     def _must_pass(self, scenario: str) -> None:
         with tempfile.TemporaryDirectory(prefix="shipped-core-") as directory:
-            make_copy(Path(directory))
+            copy_source_tree(Path(directory))
             if failed := run_scenarios(Path(directory), scenario):
                 raise ValueError(f"{failed} fails with the shipped core, too")
 
@@ -120,7 +120,7 @@ def run_seed(root: Path, seed: int, minutes: float) -> str:
     :raises NoVerdict: it said nothing.
     """
     run = ("run", "--seed", str(seed), "--minutes", str(minutes), "--json")
-    done = _python(root, MAX_RUN_S, "-m", "tests.simulation", *run)
+    done = _run_python(root, MAX_RUN_S, "-m", "tests.simulation", *run)
     if not done.returncode:
         return ""
     if done.returncode == -signal.SIGXCPU:
@@ -139,7 +139,7 @@ def run_scenarios(root: Path, which: str = "") -> str:
     :raises NoVerdict: none failed, but pytest did.
     """
     pytest = ("-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", f"tests/simulation/{which}")
-    done = _python(root, MAX_SCENARIOS_S, *pytest, *([] if which else RUNS))
+    done = _run_python(root, MAX_SCENARIOS_S, *pytest, *([] if which else RUNS))
     if not done.returncode:
         return ""
     if done.returncode == -signal.SIGXCPU:
@@ -150,7 +150,7 @@ def run_scenarios(root: Path, which: str = "") -> str:
     return failed[1]
 
 
-def _python(root: Path, most_s: int, *arguments: str) -> subprocess.CompletedProcess[str]:
+def _run_python(root: Path, most_s: int, *arguments: str) -> subprocess.CompletedProcess[str]:
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join([str(root), os.environ.get("PYTHONPATH", "")])}
     command = ["prlimit", f"--cpu={most_s}:{most_s + 5}", sys.executable, *arguments]
     return subprocess.run(command, cwd=root, env=environment, capture_output=True, text=True)

@@ -14,25 +14,25 @@ from .cores import REPOSITORY, BrokenCore
 from .judge import Judge, Verdict
 
 HERE = Path(__file__).parent
-#: Runs that a broken core has to get through at most, and the simulated time of each, min.
+#: The maximum number of runs per broken core, and the simulated minutes of each.
 SEEDS = 20
 MINUTES = 10.0
 
 
 class MutationRunner:
-    """Verdicts of the code and the checks as they are now.
+    """Judges broken cores, and caches the verdicts while the source and the checks are unchanged.
 
-    :param seeds: so many runs of each broken core at most.
+    :param seeds: the maximum number of random runs per core.
     :param minutes: simulated time of each run.
-    :param scenarios: whether the named scenarios judge those that get through all runs.
-    :param again: forget the verdicts that there are.
+    :param scenarios: whether the named scenarios are run on cores that pass all random runs.
+    :param again: discard the cached verdicts.
     """
 
     def __init__(
         self, seeds: int = SEEDS, minutes: float = MINUTES, scenarios: bool = True, again: bool = False
     ) -> None:
         self._judge = Judge(seeds, minutes, scenarios)
-        self._path = REPOSITORY / ".work" / "broken_cores" / f"{self._checks()}.jsonl"
+        self._path = REPOSITORY / ".work" / "broken_cores" / f"{self._hash_checks()}.jsonl"
         self._path.parent.mkdir(parents=True, exist_ok=True)
         if again:
             self._path.unlink(missing_ok=True)
@@ -51,31 +51,31 @@ class MutationRunner:
         with ThreadPoolExecutor(jobs or os.cpu_count()) as pool:
             try:
                 for core in cores:
-                    key = _digest(core.name.encode(), core.text.encode())
+                    key = _compute_hash(core.name.encode(), core.text.encode())
                     if key in self._known:
                         yield self._known[key]
                     else:
                         waiting[pool.submit(self._judge.judge, core)] = key
                 for done in as_completed(waiting):
-                    self._keep(waiting[done], done.result())
+                    self._store_verdict(waiting[done], done.result())
                     yield done.result()
             finally:
                 pool.shutdown(cancel_futures=True)
 
-    def _keep(self, key: str, verdict: Verdict) -> None:
+    def _store_verdict(self, key: str, verdict: Verdict) -> None:
         self._known[key] = verdict
         with self._path.open("a") as file:
             file.write(json.dumps([key, asdict(verdict)]) + "\n")
 
-    def _checks(self) -> str:
-        """Return what changes with the shipped source that is simulated, and with all that judges it."""
+    def _hash_checks(self) -> str:
+        """Return a hash of the simulated source and of the tests that judge it."""
         places = [REPOSITORY / "flask_hsmx_cluster", REPOSITORY / "tests" / "simulation"]
         files = sorted(file for place in places for ending in ("*.py", "corpus/*.json") for file in place.rglob(ending))
         rules = f"{self._judge.seeds} {self._judge.minutes} {self._judge.scenarios}"
-        return _digest(rules.encode(), *(file.read_bytes() for file in files if HERE not in file.parents))
+        return _compute_hash(rules.encode(), *(file.read_bytes() for file in files if HERE not in file.parents))
 
 
-def _digest(*parts: bytes) -> str:
+def _compute_hash(*parts: bytes) -> str:
     digest = hashlib.sha256()
     for part in parts:
         digest.update(hashlib.sha256(part).digest())

@@ -1,4 +1,4 @@
-"""The broken cores are what they say, and a few are caught here; all are by ``./tests/bench/run simulation``."""
+"""Every broken core applies, and a few are caught here. ``./tests/bench/run simulation`` runs them all."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from .cores import DECISION, REPOSITORY, BrokenCore, all_cores
 from .judge import Judge, NoVerdict
 
 CORES = all_cores()
-#: Where they break something.
+#: The directories that broken cores may change.
 BREAKABLE = (DECISION, Path("flask_hsmx_cluster/core/heartbeat"))
-#: Some that one run catches, and who judges them.
+#: Broken cores that a short run catches, and the judge that runs them.
 QUICK = ("no_burst", "both_passive_for_ever", "deaf_to_answers")
 JUDGE = Judge(seeds=6, minutes=10, scenarios=False)
 
@@ -49,9 +49,9 @@ def test_broken_core_is_caught(name: str) -> None:
 
 
 def test_unusable_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A virtual environment that had gone once made 57 of 74 look caught."""
+    """A deleted virtual environment must not make broken cores look caught."""
     judge = Judge(seeds=1, minutes=1, scenarios=False)
-    assert not judge.shipped(1)
+    assert not judge.find_shipped_violation(1)
     monkeypatch.setattr(sys, "executable", "/nonexistent/python")
     with pytest.raises(NoVerdict):
         judge.judge(CORES[0])

@@ -1,1 +1,1 @@
-"""Generates ``docs/guarantees.md`` and ``decisions.md`` from the decision code: ``python -m tests.tools.guarantees``."""
+"""Generates ``docs/guarantees.md`` and ``decisions.md``: ``python -m tests.tools.guarantees``."""

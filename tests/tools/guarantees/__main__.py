@@ -8,14 +8,14 @@ from pathlib import Path
 from flask_hsmx_cluster.core.decision.model import Timing
 
 from . import decisions, guarantees
-from .drawing import drawing
+from .drawing import render_svg
 
 HERE = Path(__file__).parent
-DOCS = HERE.parents[1] / "docs"
+DOCS = HERE.parents[2] / "docs"
 GENERATED: dict[Path, Callable[[], str]] = {
-    DOCS / "guarantees.md": guarantees.page,
-    DOCS / "guarantees.svg": lambda: drawing(Timing()),
-    HERE / "decisions.md": decisions.page,
+    DOCS / "guarantees.md": guarantees.render_page,
+    DOCS / "guarantees.svg": lambda: render_svg(Timing()),
+    HERE / "decisions.md": decisions.render_page,
 }
 
 if __name__ == "__main__":

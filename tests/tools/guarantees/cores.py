@@ -1,4 +1,4 @@
-"""Cores in a known state, for the promise's questions."""
+"""Decision cores in a known state, as inputs for the decision tables."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ NO_CARRIER = Cause(CauseKind.NO_CARRIER)
 DATABASE = Cause(CauseKind.DATABASE)
 
 
-def plan(peer: bool = True, data: bool = False, ports: int = 1) -> Plan:
+def make_plan(peer: bool = True, data: bool = False, ports: int = 1) -> Plan:
     return Plan(
         node=A,
         peer=B if peer else "",
@@ -48,37 +48,37 @@ def plan(peer: bool = True, data: bool = False, ports: int = 1) -> Plan:
     )
 
 
-def beat(role: Role = Role.ACTIVE, kind: MessageType = MessageType.BEAT, **changes: Any) -> Heartbeat:
+def make_heartbeat(role: Role = Role.ACTIVE, kind: MessageType = MessageType.BEAT, **changes: Any) -> Heartbeat:
     return Heartbeat(
         kind=kind, role=role, term=Term(1, B), lease_left_ms=1900, ports=(PortReport(MAC, True),), **changes
     )
 
 
-def passive(ports: int = 1, peer: bool = True, data: bool = False) -> Core:
-    """Return a passive gateway past its boot hold, with carriers on all ports."""
-    core = Core(plan(peer, data, ports), Start(hold_s=0.0), NOW)
+def create_passive_core(ports: int = 1, peer: bool = True, data: bool = False) -> Core:
+    """Return a passive core after its start-up delay, with carriers on all ports."""
+    core = Core(make_plan(peer, data, ports), Start(hold_s=0.0), NOW)
     for name in core.plan.ports:
         core.handle(events.Carrier(name, True), NOW)
     core.phase = Phase.FOLLOWING
     return core
 
 
-def active(hears_passive: bool = True) -> Core:
+def create_active_core(hears_passive: bool = True) -> Core:
     """Return an active gateway with its addresses, a second after its claim."""
-    core = Core(plan(), Start(hold_s=0.0), NOW)
+    core = Core(make_plan(), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     core.health.causes.clear()
     core.claim("", ())
     core.handle(events.Renewed(NOW + 1), NOW + 1)
     if hears_passive:
-        core.handle(events.Heard("sync", beat(Role.PASSIVE)), NOW + 1)
+        core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE)), NOW + 1)
     core.wake(NOW + 1)
     return core
 
 
-def kinds(effects: Iterable[events.Effect]) -> set[type]:
+def list_effect_types(effects: Iterable[events.Effect]) -> set[type]:
     return {type(effect) for effect in effects}
 
 
-def sent(effects: Iterable[events.Effect]) -> set[MessageType]:
+def list_sent_messages(effects: Iterable[events.Effect]) -> set[MessageType]:
     return {effect.kind for effect in effects if isinstance(effect, events.Send)}

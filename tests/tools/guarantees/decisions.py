@@ -9,7 +9,7 @@ from flask_hsmx_cluster.core.decision.model import NEVER, Timing
 from flask_hsmx_cluster.status import guarantees as words
 from tests.simulation.hard_cases import HARD_CASES
 
-from .markdown import anchor, generated, table
+from .markdown import anchor, generated, render_table
 from .questions import SECTIONS, TABLES
 
 SHARED = Site(Timing(), data=True, services=True)
@@ -23,9 +23,9 @@ This page is the detail behind [Guarantees](../../docs/guarantees.md): the [deci
 
 ## Decision tables
 
-The tables are made by running `flask_hsmx_cluster/core/decision/` on every combination of evidence. Each combination is in
-exactly one row, and a dash means "any". To *take over* is to make the database writable, start the early services,
-lease the addresses and announce them. Every place in the code that takes or gives up the role is covered.
+The tables are made by running `flask_hsmx_cluster/core/decision/` on every combination of evidence. Each combination
+is in exactly one row, and a dash means "any". To *take over* is to make the database writable, start the early
+services, lease the addresses and announce them. Every place in the code that takes or gives up the role is covered.
 """
 
 HARD_CASES_TEXT = """\
@@ -45,7 +45,7 @@ decision code.
 """
 
 
-def sums() -> str:
+def render_bound_sums() -> str:
     rows = []
     for promise in words.list_guarantees(SHARED):
         for what, parts, total in (
@@ -53,25 +53,25 @@ def sums() -> str:
             ("split-brain", promise.bound.two, promise.bound.two_s),
         ):
             if parts and total != NEVER:
-                steps = " + ".join(f"{step.name} {in_ms(step)}" for step in parts)
+                steps = " + ".join(f"{step.name} {format_ms(step)}" for step in parts)
                 rows.append([promise.title, what, steps, words.format_bound(total)])
-    return table(["fault", "bound", "steps", "sum"], rows)
+    return render_table(["fault", "bound", "steps", "sum"], rows)
 
 
-def steps() -> str:
+def render_step_formulas() -> str:
     formulas: dict[str, str] = {}
     for fault in Fault:
         for step in (*bound(fault, SHARED).none, *bound(fault, SHARED).two):
             if step.seconds != NEVER:
                 formulas.setdefault(re.sub(r"^\d+ (\w+)s$", r"\1", step.name), step.formula)
-    return table(["step", "at most"], [[name, formula] for name, formula in formulas.items()])
+    return render_table(["step", "at most"], [[name, formula] for name, formula in formulas.items()])
 
 
-def in_ms(step: Step) -> str:
+def format_ms(step: Step) -> str:
     return f"{step.seconds * 1000:.0f}"
 
 
-def hard_cases() -> str:
+def render_hard_cases() -> str:
     rows = []
     for case in HARD_CASES:
         proofs = [f"`{scenario}`" for scenario in case.scenarios]
@@ -80,19 +80,21 @@ def hard_cases() -> str:
         reasons = (("simulated", case.not_simulated), ("in chaos", case.not_in_chaos))
         proofs += [f"*not {where}: {why}*" for where, why in reasons if why]
         rows.append([f"`{case.key}`", case.title, case.rule, "<br>".join(proofs)])
-    return table(["key", "what happens", "rule", "proved by (below `tests/`)"], rows)
+    return render_table(["key", "what happens", "rule", "proved by (below `tests/`)"], rows)
 
 
-def contents() -> str:
-    """Return where to look, by what happens."""
+def render_contents() -> str:
+    """Return the table of contents, by situation."""
     return "\n".join(
-        f"- **{section}**: {' · '.join(f'[{one.title}](#{anchor(one.title)})' for one in tables)}"
+        f"- **{section}**: {' · '.join(f'[{table.title}](#{anchor(table.title)})' for table in tables)}"
         for section, tables in SECTIONS.items()
     )
 
 
-def page() -> str:
-    parts = [HEAD, contents()]
+def render_page() -> str:
+    parts = [HEAD, render_contents()]
     for decision in TABLES:
-        parts += [f"### {decision.title}", f"{decision.text} ({decision.states} combinations.)", decision.markdown()]
-    return generated(*parts, HARD_CASES_TEXT, hard_cases(), STEPS_TEXT, sums(), steps())
+        parts += [f"### {decision.title}", f"{decision.text} ({decision.states} combinations.)", decision.to_markdown()]
+    return generated(
+        *parts, HARD_CASES_TEXT, render_hard_cases(), STEPS_TEXT, render_bound_sums(), render_step_formulas()
+    )

@@ -8,10 +8,10 @@ from flask_hsmx_cluster.core.decision.bounds import (
     Site,
     addresses_gone_after_s,
     last_probe_timeout_s,
-    message,
+    lease_expiry_steps,
+    message_step,
     probing_s,
-    silence,
-    unanswered,
+    silence_step,
 )
 from flask_hsmx_cluster.core.decision.model import Timing
 
@@ -52,82 +52,84 @@ class Panel:
     def __post_init__(self) -> None:
         self.parts.append(f'<text class="title" x="10" y="{self.top + 16}">{self.title}</text>')
         for lane, name in enumerate(("Gateway A", "Gateway B")):
-            self.parts.append(f'<text x="10" y="{self.lane(lane) + 14}">{name}</text>')
+            self.parts.append(f'<text x="10" y="{self.draw_lane(lane) + 14}">{name}</text>')
 
     def x(self, at_s: float) -> float:
         return round(LEFT + (at_s - self.from_s) / (self.to_s - self.from_s) * (RIGHT - LEFT), 1)
 
-    def lane(self, number: int) -> int:
+    def draw_lane(self, number: int) -> int:
         return self.top + 74 + 56 * number
 
-    def bar(self, lane: int, from_s: float, to_s: float, kind: str, text: str, below: bool = False) -> None:
+    def draw_bar(self, lane: int, from_s: float, to_s: float, kind: str, text: str, below: bool = False) -> None:
         x = self.x(from_s)
         width = round(self.x(to_s) - self.x(from_s), 1)
-        self.parts.append(f'<rect class="{kind}" x="{x}" y="{self.lane(lane)}" width="{width}" height="18" rx="3"/>')
-        y = self.lane(lane) + (33 if below else -6)
+        self.parts.append(
+            f'<rect class="{kind}" x="{x}" y="{self.draw_lane(lane)}" width="{width}" height="18" rx="3"/>'
+        )
+        y = self.draw_lane(lane) + (33 if below else -6)
         self.parts.append(f'<text class="quiet" x="{x}" y="{y}">{text}</text>')
 
-    def ticks(self, lane: int, times: list[float]) -> None:
+    def draw_ticks(self, lane: int, times: list[float]) -> None:
         for at_s in times:
             x = self.x(at_s)
-            y = self.lane(lane)
+            y = self.draw_lane(lane)
             self.parts.append(f'<line class="tick" x1="{x}" x2="{x}" y1="{y}" y2="{y + 18}"/>')
 
-    def moment(self, at_s: float, text: str, row: int, end: bool = False) -> None:
+    def draw_moment(self, at_s: float, text: str, row: int, end: bool = False) -> None:
         """Draw a moment as a dashed line through both lanes, with its time."""
         x = self.x(at_s)
         y = self.top + 34 + 15 * row
-        self.parts.append(f'<line class="line dashed" x1="{x}" x2="{x}" y1="{y + 4}" y2="{self.lane(1) + 40}"/>')
+        self.parts.append(f'<line class="line dashed" x1="{x}" x2="{x}" y1="{y + 4}" y2="{self.draw_lane(1) + 40}"/>')
         self.parts.append(f'<text x="{x}" y="{y}" text-anchor="{"end" if end else "start"}">{text}</text>')
 
 
-def ms(seconds: float) -> str:
+def format_ms(seconds: float) -> str:
     return f"{seconds * 1000:.0f} ms"
 
 
-def power_off(site: Site, top: int) -> Panel:
-    """A is dead right after a heartbeat; B hears nothing, asks, claims."""
+def draw_power_off(site: Site, top: int) -> Panel:
+    """Draw a power loss: A dies right after a heartbeat, and B probes and claims."""
     timing = site.timing
-    suspects = silence(site).seconds
+    suspects = silence_step(site).seconds
     claims = suspects + probing_s(site)
     panel = Panel(top, "Power off, through a switch", -0.05, claims + 0.06)
-    panel.bar(0, -0.05, 0.0, "holds", "has the address")
-    panel.bar(1, suspects, claims, "waits", f"{timing.round_probes} probes", below=True)
-    panel.ticks(1, [suspects + n * timing.probe_spacing_s for n in range(timing.round_probes)])
-    panel.bar(1, claims, claims + 0.06, "holds", "has the address")
-    panel.moment(0, "0: last heartbeat, power off", 0)
-    panel.moment(timing.interval_s, f"{ms(timing.interval_s)}: next heartbeat due", 1, end=True)
-    panel.moment(suspects, f"{ms(suspects)}: silence", 0, end=True)
-    panel.moment(claims, f"{ms(claims)}: takeover", 0)
+    panel.draw_bar(0, -0.05, 0.0, "holds", "has the address")
+    panel.draw_bar(1, suspects, claims, "waits", f"{timing.round_probes} probes", below=True)
+    panel.draw_ticks(1, [suspects + n * timing.probe_spacing_s for n in range(timing.round_probes)])
+    panel.draw_bar(1, claims, claims + 0.06, "holds", "has the address")
+    panel.draw_moment(0, "0: last heartbeat, power off", 0)
+    panel.draw_moment(timing.interval_s, f"{format_ms(timing.interval_s)}: next heartbeat due", 1, end=True)
+    panel.draw_moment(suspects, f"{format_ms(suspects)}: silence", 0, end=True)
+    panel.draw_moment(claims, f"{format_ms(claims)}: takeover", 0)
     return panel
 
 
-def agent_dead(site: Site, top: int) -> Panel:
-    """A's agent dies right after a renewal; its kernel serves on until the lease ends; B holds until then."""
+def draw_agent_death(site: Site, top: int) -> Panel:
+    """Draw a dead agent: A's kernel serves until the lease ends, and B waits until then."""
     timing = site.timing
-    suspects = silence(site).seconds
+    suspects = silence_step(site).seconds
     lease = timing.lease_s
     late = addresses_gone_after_s(timing)
-    claims = late + unanswered(site).seconds + message(site).seconds
+    claims = late + lease_expiry_steps(site).seconds + message_step(site).seconds
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
-    panel.bar(0, -0.2, lease, "holds", "has the address, by its lease")
-    panel.bar(0, lease, late, "waits", "the kernel may be late")
-    panel.bar(1, suspects + probing_s(site), claims, "waits", "holding: the address still answers", below=True)
-    panel.ticks(
+    panel.draw_bar(0, -0.2, lease, "holds", "has the address, by its lease")
+    panel.draw_bar(0, lease, late, "waits", "the kernel may be late")
+    panel.draw_bar(1, suspects + probing_s(site), claims, "waits", "holding: the address still answers", below=True)
+    panel.draw_ticks(
         1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + last_probe_timeout_s(site)]
     )
-    panel.bar(1, claims, claims + 0.35, "holds", "has it")
-    panel.moment(0, "0: last renewal and heartbeat", 0)
-    panel.moment(suspects, f"{ms(suspects)}: silence, probes", 1)
-    panel.moment(lease, f"{lease:.1f} s: the lease ends", 1, end=True)
-    panel.moment(late, f"{late:.2f} s: gone at the latest", 0, end=True)
+    panel.draw_bar(1, claims, claims + 0.35, "holds", "has it")
+    panel.draw_moment(0, "0: last renewal and heartbeat", 0)
+    panel.draw_moment(suspects, f"{format_ms(suspects)}: silence, probes", 1)
+    panel.draw_moment(lease, f"{lease:.1f} s: the lease ends", 1, end=True)
+    panel.draw_moment(late, f"{late:.2f} s: gone at the latest", 0, end=True)
     return panel
 
 
-def drawing(timing: Timing) -> str:
+def render_svg(timing: Timing) -> str:
     """Return the drawing as SVG."""
     site = Site(timing)
-    panels = (power_off(site, 10), agent_dead(site, 210))
+    panels = (draw_power_off(site, 10), draw_agent_death(site, 210))
     body = "\n".join(part for panel in panels for part in panel.parts)
     title = "Two takeovers: after a power failure, and after an agent dies"
     return (

@@ -6,7 +6,7 @@ from flask_hsmx_cluster.core.decision.bounds import Bound, Fault, Site, bound
 from flask_hsmx_cluster.core.decision.model import Timing
 from flask_hsmx_cluster.status import guarantees as words
 
-from .markdown import generated, table
+from .markdown import generated, render_table
 from .tables import ANY
 
 #: Slower heartbeats than the default, with the shortest lease that the settings allow for them.
@@ -144,28 +144,31 @@ Both gateways can still serve in these cases:
 """
 
 
-def difference(usual: Bound, slower: Bound) -> str:
-    """Return what slower heartbeats change."""
+def describe_slow_heartbeats(usual: Bound, slower: Bound) -> str:
+    """Return a text on how slower heartbeats change the bounds."""
     none = words.format_bound(slower.none_s) if slower.none_s != usual.none_s else ""
     two = f"split-brain {words.format_bound(slower.two_s)}" if slower.two_s != usual.two_s else ""
     return ", ".join(filter(None, (none, two))) or ANY
 
 
-def bounds() -> str:
+def render_bounds() -> str:
     rows = [
         [
             f"**{promise.title}.** {promise.why}",
             promise.none,
             promise.two,
-            *(difference(promise.bound, bound(Fault(promise.fault), Site(timing))) for timing in SLOWER.values()),
+            *(
+                describe_slow_heartbeats(promise.bound, bound(Fault(promise.fault), Site(timing)))
+                for timing in SLOWER.values()
+            ),
         ]
         for promise in words.list_guarantees(Site(Timing()))
     ]
-    return table(["fault", "longest outage", "longest split-brain", *SLOWER], rows)
+    return render_table(["fault", "longest outage", "longest split-brain", *SLOWER], rows)
 
 
-def page() -> str:
+def render_page() -> str:
     site = Site(Timing())
     assumptions = ASSUMPTIONS.format(message=f"{site.message_s * 1000:.0f}", late=f"{site.late_s * 1000:.0f}")
     conditions = "".join(f"- {each}\n" for each in words.list_conditions(site))
-    return generated(HEAD, bounds(), "The times assume:", conditions + assumptions, LIMITS)
+    return generated(HEAD, render_bounds(), "The times assume:", conditions + assumptions, LIMITS)

@@ -11,11 +11,11 @@ def generated(*parts: str) -> str:
     return "\n\n".join(part.strip() for part in (NOTICE, *parts)) + "\n"
 
 
-def table(head: list[str], rows: list[list[str]]) -> str:
+def render_table(head: list[str], rows: list[list[str]]) -> str:
     first, *others = (f"| {' | '.join(row)} |" for row in [head, *rows])
     return "\n".join([first, "|" + "---|" * len(head), *others])
 
 
 def anchor(title: str) -> str:
-    """Return how a heading is linked to."""
+    """Return the link anchor of a heading."""
     return re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-")

@@ -1,4 +1,4 @@
-"""What comes of what people want: a fail-over, a take-over, a restart, a preferred gateway. Asked of a real core."""
+"""Decision tables for planned actions: failover, forced takeover, restart and failback."""
 
 from __future__ import annotations
 
@@ -9,7 +9,20 @@ from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.graceful_restart import RESTART_S
 from flask_hsmx_cluster.core.decision.model import HandoverReason, MessageType, Path, Phase, Role
 
-from .cores import ADDRESS, DATABASE, MAC, NO_CARRIER, NOW, TIMING, YES_NO, B, active, beat, passive, sent
+from .cores import (
+    ADDRESS,
+    DATABASE,
+    MAC,
+    NO_CARRIER,
+    NOW,
+    TIMING,
+    YES_NO,
+    B,
+    create_active_core,
+    create_passive_core,
+    list_sent_messages,
+    make_heartbeat,
+)
 from .tables import Column, Table
 
 ROLE = Column("this gateway is", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)})
@@ -17,8 +30,8 @@ UNDER_WAY = Column("a failover is under way", YES_NO)
 ADDRESSES = Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)})
 
 
-def an_active(there: bool, under_way: bool) -> Core:
-    core = active()
+def prepare_active_core(there: bool, under_way: bool) -> Core:
+    core = create_active_core()
     if under_way:
         core.active.begin_handover(HandoverReason.HEALTH)
     if not there:
@@ -30,8 +43,8 @@ def an_active(there: bool, under_way: bool) -> Core:
 # Roles that people move ----------------------------------------------------------------------------------------
 
 
-def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: HandoverReason) -> str:
-    core = an_active(there, under_way) if role is Role.ACTIVE else passive()
+def decide_failover(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: HandoverReason) -> str:
+    core = prepare_active_core(there, under_way) if role is Role.ACTIVE else create_passive_core()
     now = core.now + (0.0 if heard else 1.5)
     if reached != "yes":
         core.ports["lan0"].peer_heard_at = now - 5
@@ -39,7 +52,7 @@ def fail_over(role: Role, heard: bool, under_way: bool, there: bool, reached: st
     if reached == "neither":
         core.health.causes.add(NO_CARRIER)
     effects = core.handle(events.FailoverRequested(motive), now)
-    return "**offers** the role" if MessageType.OFFER in sent(effects) else "refuses, with the reason"
+    return "**offers** the role" if MessageType.OFFER in list_sent_messages(effects) else "refuses, with the reason"
 
 
 FAIL_OVER = Table(
@@ -63,13 +76,13 @@ FAIL_OVER = Table(
             },
         ),
     ),
-    fail_over,
+    decide_failover,
     ("**offers** the role", "refuses, with the reason"),
 )
 
 
-def take_over(phase: Phase, clone: bool, answers: bool) -> str:
-    core = active() if phase is Phase.LEADING else passive()
+def decide_forced_takeover(phase: Phase, clone: bool, answers: bool) -> str:
+    core = create_active_core() if phase is Phase.LEADING else create_passive_core()
     core.phase = phase
     if answers:
         core.handle(events.AddressSeen("lan0", MAC, ADDRESS), core.now)
@@ -98,7 +111,7 @@ TAKE_OVER = Table(
         Column("a clone is heard", YES_NO),
         Column("the address answers", YES_NO),
     ),
-    take_over,
+    decide_forced_takeover,
     ("**takes over**", "refuses, with the reason"),
 )
 
@@ -108,15 +121,15 @@ TAKE_OVER = Table(
 DELAY_S = 600.0
 
 
-def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float) -> str:
-    core = active()
+def decide_failback(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float) -> str:
+    core = create_active_core()
     core.replan(replace(core.plan, preferred=B, preferred_delay_s=DELAY_S, data=True, synchronous=False), core.now)
     core.preference.asked = asked
     core.preference.failed = int(failed)
     core.data.caught_up = standing != "behind"
     core.maintenance = upkeep == "here"
     core.handle(events.FailbackBlocked("certificates are being renewed" if upkeep == "renewal" else ""), core.now)
-    heartbeat = beat(
+    heartbeat = make_heartbeat(
         Role.PASSIVE,
         listening=standing == "listens",
         maintenance=upkeep == "there",
@@ -128,7 +141,7 @@ def returns(asked: bool, upkeep: str, standing: str, failed: bool, well_s: float
         core.peer = heartbeat
         core.peer_at = now - (1.0 if standing == "silent" else 0.0)
         core.preference.step()
-    return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
+    return "**offers** the role" if MessageType.OFFER in list_sent_messages(core._drain()) else "keeps the role"
 
 
 RETURN = Table(
@@ -158,7 +171,7 @@ RETURN = Table(
             },
         ),
     ),
-    returns,
+    decide_failback,
     ("**offers** the role", "keeps the role"),
 )
 
@@ -166,8 +179,8 @@ RETURN = Table(
 # Agents that are restarted -------------------------------------------------------------------------------------
 
 
-def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
-    core = an_active(there, under_way) if role is Role.ACTIVE else passive()
+def decide_restart(role: Role, other: str, under_way: bool, there: bool) -> str:
+    core = prepare_active_core(there, under_way) if role is Role.ACTIVE else create_passive_core()
     now = core.now + (1.0 if other == "silent" else 0.0)
     lease_s = 0.0
     effects = core.handle(events.RestartRequested(RESTART_S), now)
@@ -178,7 +191,7 @@ def restart(role: Role, other: str, under_way: bool, there: bool) -> str:
                 lease_s = effect.lease_s
                 answers += core.handle(events.Renewed(now, extended=True), now)
             elif effect == events.Send(MessageType.OFFER, motive=HandoverReason.RESTART) and other == "waits":
-                ready = beat(Role.PASSIVE, MessageType.READY, motive=HandoverReason.RESTART)
+                ready = make_heartbeat(Role.PASSIVE, MessageType.READY, motive=HandoverReason.RESTART)
                 answers += core.handle(events.Heard("sync", ready), now)
         now += 0.01
         effects = answers or core.wake(now)
@@ -204,7 +217,7 @@ RESTART = Table(
             },
         ),
     ),
-    lambda role, under_way, there, other: restart(role, other, under_way, there),
+    lambda role, under_way, there, other: decide_restart(role, other, under_way, there),
     (
         f"**ends**; its addresses stay for {RESTART_S} s",
         f"**ends**; its addresses stay for {TIMING.lease_s:.0f} s",
@@ -214,11 +227,13 @@ RESTART = Table(
 )
 
 
-def other_restarts(over: bool, answers: bool, cables: bool) -> str:
-    core = passive()
+def decide_on_peer_restart(over: bool, answers: bool, cables: bool) -> str:
+    core = create_passive_core()
     core.replan(replace(core.plan, paths=(Path("sync", "sync", "sync0", direct=True),)), NOW)
-    goodbye = replace(beat(kind=MessageType.BYE, motive=HandoverReason.RESTART), lease_left_ms=RESTART_S * 1000)
-    core.handle(events.Heard("sync", beat()), NOW)
+    goodbye = replace(
+        make_heartbeat(kind=MessageType.BYE, motive=HandoverReason.RESTART), lease_left_ms=RESTART_S * 1000
+    )
+    core.handle(events.Heard("sync", make_heartbeat()), NOW)
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
     core.handle(events.Heard("sync", goodbye), NOW)
     core.handle(events.Carrier("sync0", cables), NOW + 1)
@@ -238,6 +253,6 @@ OTHER_RESTARTS = Table(
         Column("the address answers", YES_NO),
         Column("the cables between the two", {"have a carrier": (True,), "have none": (False,)}),
     ),
-    other_restarts,
+    decide_on_peer_restart,
     ("keeps holding", "**takes over**"),
 )

@@ -1,4 +1,4 @@
-"""All that the decision code is asked: a real core gets the evidence, and what it does is put into a table."""
+"""The list of all decision tables. Each is computed by running a real core."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from .silence import HOLD, PATIENCE, PORT, RESTARTED, SILENCE, STARTING
 from .tables import Table
 from .third_party import ARBITER
 
-#: In the order of the page.
+#: The decision tables, in the order in which the page shows them.
 SECTIONS: dict[str, tuple[Table, ...]] = {
     "The other gateway is not heard": (SILENCE, PORT, PATIENCE, HOLD, TAKE_OVER, ARBITER),
     "A gateway starts or comes back": (STARTING, TWO_PASSIVE, LISTENER, TWO_ACTIVE, RETURN),

@@ -1,4 +1,4 @@
-"""What becomes of the role, the addresses and writes: asked of a real core."""
+"""Decision tables for the role, the addresses and the commit mode."""
 
 from __future__ import annotations
 
@@ -31,18 +31,18 @@ from .cores import (
     YES_NO,
     A,
     B,
-    active,
-    beat,
-    kinds,
-    passive,
-    plan,
-    sent,
+    create_active_core,
+    create_passive_core,
+    list_effect_types,
+    list_sent_messages,
+    make_heartbeat,
+    make_plan,
 )
 from .tables import Column, Table
 
 # Two that are alike --------------------------------------------------------------------------------------------
 
-#: (here, there)
+#: each value is a pair: this gateway's state, and the peer's
 HEALTH = {
     "better here": ((frozenset(), frozenset({DATABASE})), (frozenset({DATABASE}), frozenset({NO_CARRIER}))),
     "better there": ((frozenset({DATABASE}), frozenset()),),
@@ -58,9 +58,9 @@ DATA = {"newer here": ((1, 0),), "newer there": ((0, 1),), "alike": ((1, 1), (0,
 NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 
-def meeting(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -> tuple[Core, Heartbeat]:
-    """Return a passive gateway past its start-up delay, and what it will hear of its peer."""
-    core = Core(replace(plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
+def prepare_passive_pair(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -> tuple[Core, Heartbeat]:
+    """Return a passive core after its start-up delay, and the heartbeat that its peer will send."""
+    core = Core(replace(make_plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     core.phase = Phase.FOLLOWING
     core.term = mine.term
@@ -68,7 +68,7 @@ def meeting(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -
     core.health.causes = set(mine.causes)
     core.maintenance = mine.maintenance
     heartbeat = replace(
-        beat(Role.PASSIVE, listening=listening, maintenance=theirs.maintenance, served=theirs.served),
+        make_heartbeat(Role.PASSIVE, listening=listening, maintenance=theirs.maintenance, served=theirs.served),
         term=theirs.term,
         position=theirs.position,
         causes=theirs.causes,
@@ -76,8 +76,8 @@ def meeting(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -
     return core, heartbeat
 
 
-def two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, nodes: Any) -> str:
-    core, heartbeat = meeting(
+def decide_two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms: Any, nodes: Any) -> str:
+    core, heartbeat = prepare_passive_pair(
         *(TieBreakInfo(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1))
     )
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
@@ -98,14 +98,14 @@ TWO_PASSIVE = Table(
         Column("term", TERMS),
         Column("node id", NODES),
     ),
-    two_passive,
+    decide_two_passive,
     ("**this gateway** takes over", "its peer takes over"),
     "then",
 )
 
 
-def beside_a_listener(upkeep: tuple[bool, bool], health: Any, data: Any, reading: Reading) -> str:
-    core, heartbeat = meeting(
+def decide_beside_starting_peer(upkeep: tuple[bool, bool], health: Any, data: Any, reading: Reading) -> str:
+    core, heartbeat = prepare_passive_pair(
         *(TieBreakInfo(False, NO_TERM, data[at], health[at], (A, B)[at], upkeep[at]) for at in (0, 1)), listening=True
     )
     if reading is not Reading.BLIND:
@@ -138,20 +138,24 @@ LISTENER = Table(
             {"silent": (Reading.SILENT,), "answers": (Reading.ANSWERED,), "unknown": (Reading.BLIND,)},
         ),
     ),
-    beside_a_listener,
+    decide_beside_starting_peer,
     ("**takes over**", "waits, and asks again", "waits for its peer's delay"),
     "this one",
 )
 
 
-def two_active(served: Any, terms: Any, data: Any, health: Any, nodes: Any) -> str:
-    core, heartbeat = meeting(
+def decide_two_active(served: Any, terms: Any, data: Any, health: Any, nodes: Any) -> str:
+    core, heartbeat = prepare_passive_pair(
         *(TieBreakInfo(served[at], Term(terms[at], nodes[at]), data[at], health[at], nodes[at]) for at in (0, 1))
     )
     core.claim("", (), core.term)
     core.ports["lan0"].stranger_at = NOW if served[0] else None
     effects = core.handle(events.Heard("sync", replace(heartbeat, role=Role.ACTIVE)), NOW + 1)
-    return "this gateway releases" if events.Release in kinds(effects) else "**this gateway** stays, and announces"
+    return (
+        "this gateway releases"
+        if events.Release in list_effect_types(effects)
+        else "**this gateway** stays, and announces"
+    )
 
 
 TWO_ACTIVE = Table(
@@ -171,7 +175,7 @@ TWO_ACTIVE = Table(
         Column("health", HEALTH),
         Column("node id", NODES),
     ),
-    two_active,
+    decide_two_active,
     ("**this gateway** stays, and announces", "this gateway releases"),
     "then",
 )
@@ -180,18 +184,18 @@ TWO_ACTIVE = Table(
 # Handing over --------------------------------------------------------------------------------------------------
 
 
-def moves(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) -> str:
-    core = active()
+def decide_health_failover(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) -> str:
+    core = create_active_core()
     mine, theirs = health
     if not taken:
         core.renewed_at = None
     if under_way:
         core.active.begin_handover(HandoverReason.REQUEST)
     heartbeats = {
-        "passive": beat(Role.PASSIVE, causes=theirs),
-        "listens": beat(Role.PASSIVE, causes=theirs, listening=True),
-        "maintenance": beat(Role.PASSIVE, causes=theirs, maintenance=True),
-        "active": beat(Role.ACTIVE, causes=theirs),
+        "passive": make_heartbeat(Role.PASSIVE, causes=theirs),
+        "listens": make_heartbeat(Role.PASSIVE, causes=theirs, listening=True),
+        "maintenance": make_heartbeat(Role.PASSIVE, causes=theirs, maintenance=True),
+        "active": make_heartbeat(Role.ACTIVE, causes=theirs),
     }
     core.peer = heartbeats.get(heard)
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
@@ -200,7 +204,7 @@ def moves(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) 
         core.damping.record_failover(core.now, frozenset(mine))
     core._drain()
     core.active.fail_over_if_unhealthy()
-    return "**offers** the role" if MessageType.OFFER in sent(core._drain()) else "keeps the role"
+    return "**offers** the role" if MessageType.OFFER in list_sent_messages(core._drain()) else "keeps the role"
 
 
 MOVES = Table(
@@ -225,13 +229,13 @@ MOVES = Table(
         Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)}),
         Column("a failover is under way", YES_NO),
     ),
-    lambda health, heard, damping, taken, under_way: moves(taken, heard, damping, health, under_way),
+    lambda health, heard, damping, taken, under_way: decide_health_failover(taken, heard, damping, health, under_way),
     ("**offers** the role", "keeps the role"),
 )
 
 
-def offered(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool, bool], health: Any) -> str:
-    core = passive()
+def decide_on_offer(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool, bool], health: Any) -> str:
+    core = create_passive_core()
     mine, theirs = health
     core.health.causes = set(mine)
     core.ports["lan0"].carrier = carrier
@@ -239,8 +243,10 @@ def offered(clone: bool, carrier: bool, motive: HandoverReason, busy: tuple[bool
     if listening:
         core.phase = Phase.LISTENING
     core._clone_at = core.now if clone else float("-inf")
-    effects = core.handle(events.Heard("sync", beat(kind=MessageType.OFFER, motive=motive, causes=theirs)), core.now)
-    return "**ready**" if MessageType.READY in sent(effects) else "not ready"
+    effects = core.handle(
+        events.Heard("sync", make_heartbeat(kind=MessageType.OFFER, motive=motive, causes=theirs)), core.now
+    )
+    return "**ready**" if MessageType.READY in list_sent_messages(effects) else "not ready"
 
 
 OFFERED = Table(
@@ -268,18 +274,22 @@ OFFERED = Table(
         ),
         Column("health", HEALTH),
     ),
-    offered,
+    decide_on_offer,
     ("**ready**", "not ready"),
     "it answers",
 )
 
 
-def last_writes(motive: HandoverReason, ok: bool) -> str:
-    core = active()
+def decide_on_last_writes(motive: HandoverReason, ok: bool) -> str:
+    core = create_active_core()
     core.active.begin_handover(motive)
     core._drain()
     core.active.grant_or_abort(ok, "")
-    return "**releases**, and passes the role on" if events.Release in kinds(core._drain()) else "keeps the role"
+    return (
+        "**releases**, and passes the role on"
+        if events.Release in list_effect_types(core._drain())
+        else "keeps the role"
+    )
 
 
 LAST_WRITES = Table(
@@ -299,18 +309,18 @@ LAST_WRITES = Table(
             },
         ),
     ),
-    lambda ok, motive: last_writes(motive, ok),
+    lambda ok, motive: decide_on_last_writes(motive, ok),
     ("**releases**, and passes the role on", "keeps the role"),
 )
 
 
-def granted(after_s: float, taken_back: bool) -> str:
-    core = passive()
-    core.handle(events.Heard("sync", beat(kind=MessageType.OFFER)), core.now)
+def decide_on_grant(after_s: float, taken_back: bool) -> str:
+    core = create_passive_core()
+    core.handle(events.Heard("sync", make_heartbeat(kind=MessageType.OFFER)), core.now)
     now = core.now + after_s
-    core.handle(events.Heard("sync", beat(Role.PASSIVE, MessageType.GRANT)), now)
+    core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE, MessageType.GRANT)), now)
     if taken_back:
-        core.handle(events.Heard("sync", beat()), now)
+        core.handle(events.Heard("sync", make_heartbeat()), now)
     core.wake(now)
     return "**takes over**" if core.role is Role.ACTIVE else "stays passive"
 
@@ -323,7 +333,7 @@ GRANTED = Table(
         Column("since it answered *ready*", {"less than 0.5 s": (0.1,), "longer": (0.6,)}),
         Column("its peer is heard as active again", YES_NO),
     ),
-    granted,
+    decide_on_grant,
     ("**takes over**", "stays passive"),
 )
 
@@ -331,10 +341,10 @@ GRANTED = Table(
 # Holding the addresses -----------------------------------------------------------------------------------------
 
 
-def lease(found: str, lapsed: bool) -> str:
-    core = active()
+def decide_lease_renewal(situation: str, lapsed: bool) -> str:
+    core = create_active_core()
     now = NOW + 1 + (TIMING.lease_s + 0.1 if lapsed else TIMING.lease_s - 0.1)
-    match found:
+    match situation:
         case "due":
             effects = core.wake(now)
         case "late":
@@ -345,10 +355,10 @@ def lease(found: str, lapsed: bool) -> str:
             effects = core.handle(events.Refused("no memory"), now)
         case _:
             effects = core.handle(events.Renewed(now), now)
-    if events.Release in kinds(effects):
+    if events.Release in list_effect_types(effects):
         waits = core.phase is Phase.WAITING
         return "**releases**, and lets its peer go first" if waits else "**releases**, and listens"
-    return "renews" if events.Renew in kinds(effects) else "serves on"
+    return "renews" if events.Renew in list_effect_types(effects) else "serves on"
 
 
 LEASE = Table(
@@ -367,22 +377,22 @@ LEASE = Table(
         ),
         Column("since the last renewal that the kernel confirmed", {"more than a lease": (True,), "less": (False,)}),
     ),
-    lease,
+    decide_lease_renewal,
     ("renews", "serves on", "**releases**, and listens", "**releases**, and lets its peer go first"),
 )
 
 
-def on_the_wire(mac: bytes, role: str, later: bool) -> str:
-    core = passive() if role == "passive" else active(hears_passive=role == "proof")
+def decide_on_address_conflict(mac: bytes, role: str, later: bool) -> str:
+    core = create_passive_core() if role == "passive" else create_active_core(hears_passive=role == "proof")
     core.active.out_of_hold = role == "hold"
     now = core.now + (0.5 if later else 0.0)
     core.since = core.now
     core.ports["lan0"].conflict_announced_at = float("-inf")
     effects = core.handle(events.AddressSeen("lan0", mac, ADDRESS), now)
-    if events.Release in kinds(effects):
+    if events.Release in list_effect_types(effects):
         return "**releases**, then holding"
     alarm = any(isinstance(effect, events.Note) and effect.severity == "critical" for effect in effects)
-    if events.Announce in kinds(effects):
+    if events.Announce in list_effect_types(effects):
         return "raises an alarm, and announces itself"
     return (
         "raises an alarm, no more"
@@ -406,7 +416,7 @@ WIRE = Table(
         Column("its MAC", {"the other gateway's": (MAC,), "unknown": (STRANGE_MAC,)}),
         Column("since it took over", {"an interval or more": (True,), "less": (False,)}),
     ),
-    lambda role, mac, later: on_the_wire(mac, role, later),
+    lambda role, mac, later: decide_on_address_conflict(mac, role, later),
     (
         "notes that its peer is there",
         "raises an alarm, no more",
@@ -420,10 +430,10 @@ WIRE = Table(
 # Writes --------------------------------------------------------------------------------------------------------
 
 
-def commits(heard: bool, follows: str, waited: bool, knows: bool) -> str:
-    core = Core(plan(data=True), Start(hold_s=0.0), NOW)
+def decide_commit_mode(heard: bool, follows: str, waited: bool, knows: bool) -> str:
+    core = Core(make_plan(data=True), Start(hold_s=0.0), NOW)
     core.claim("", ())
-    core.handle(events.Heard("sync", beat(Role.PASSIVE)), NOW)
+    core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE)), NOW)
     core.handle(events.FollowerSeen(True, True), NOW)
     core.handle(events.SynchronousSet(True), NOW)
     streams, caught_up = {"yes": (True, True), "slow": (True, False), "no": (False, False)}[follows]
@@ -433,7 +443,7 @@ def commits(heard: bool, follows: str, waited: bool, knows: bool) -> str:
         at = NOW + step * 0.1
         if heard:
             position = 0 if knows else 1
-            effects += core.handle(events.Heard("sync", beat(Role.PASSIVE, position=position)), at)
+            effects += core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE, position=position)), at)
         effects += core.handle(events.FollowerSeen(streams, caught_up), at)
         effects += core.wake(at)
     alone = any(isinstance(effect, events.SetSynchronous) and not effect.on for effect in effects)
@@ -449,7 +459,7 @@ COMMITS = Table(
         Column("its heartbeats come", YES_NO),
         Column("since", {"0.4 s and longer": (True,), "a shorter time": (False,)}),
     ),
-    lambda follows, heard, waited: commits(heard, follows, waited, knows=True),
+    lambda follows, heard, waited: decide_commit_mode(heard, follows, waited, knows=True),
     ("wait for the other gateway", "go on alone, with an alarm"),
     "commits",
 )

@@ -1,4 +1,4 @@
-"""What a gateway does that hears nothing, or starts: asked of a real core."""
+"""Decision tables for a gateway that starts, or whose peer is silent."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ from .cores import (
     TIMING,
     YES_NO,
     A,
-    beat,
-    kinds,
-    passive,
-    plan,
+    create_passive_core,
+    list_effect_types,
+    make_heartbeat,
+    make_plan,
 )
 from .tables import Column, Table
 
@@ -48,7 +48,7 @@ READINGS = {
 }
 
 
-def one_port(carrier: bool, answered: bool, asked: bool, proof: str, cold: bool, deaf: bool) -> str:
+def decide_port_reading(carrier: bool, answered: bool, asked: bool, proof: str, cold: bool, deaf: bool) -> str:
     port = PortEvidence("lan0", carrier=carrier, carrier_since=NOW)
     if proof != "none":
         setattr(port, f"{proof}_at", NOW + 1)
@@ -81,7 +81,7 @@ PORT = Table(
         Column("its peer was ever heard as active", {"yes": (False,), "no": (True,)}),
         Column("nobody was heard there any more, while the other gateway still was on a cable", YES_NO),
     ),
-    one_port,
+    decide_port_reading,
     tuple(READINGS.values()),
     "the interface is",
 )
@@ -90,8 +90,10 @@ PORT = Table(
 # A passive gateway that hears nothing --------------------------------------------------------------------------
 
 
-def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool], no_sign: bool, peer: bool) -> str:
-    core = passive(ports=2, peer=peer)
+def decide_on_silence(
+    readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool], no_sign: bool, peer: bool
+) -> str:
+    core = create_passive_core(ports=2, peer=peer)
     core.health.causes.clear()
     core.peer_was_active = peer
     core.peer_at = NOW
@@ -110,8 +112,8 @@ def silence(readings: tuple[Reading, ...], clone: bool, gate: tuple[bool, bool],
     return {Phase.HOLDING: "**holding**", Phase.WAITING: "**waits**, and asks again"}[core.phase]
 
 
-def on_the_ports() -> dict[str, list[tuple[Reading, ...]]]:
-    """Sort what two ports can say by what counts of it."""
+def group_port_readings() -> dict[str, list[tuple[Reading, ...]]]:
+    """Group the possible readings of two ports by their effect on the decision."""
     groups: dict[str, list[tuple[Reading, ...]]] = {
         "answered on one by the other gateway's MAC": [],
         "silent on one, answered on none": [],
@@ -137,7 +139,7 @@ SILENCE = Table(
     "No path has carried a heartbeat for 1.25 intervals, and probes on every path and interface brought none.",
     (
         Column("another gateway in the cluster", YES_NO),
-        Column("the virtual IP on the interfaces", dict(on_the_ports())),
+        Column("the virtual IP on the interfaces", dict(group_port_readings())),
         Column("a [clone](../../docs/limits.md#copied-disks) is heard", YES_NO),
         Column(
             "maintenance here, or no reference address answers",
@@ -145,13 +147,13 @@ SILENCE = Table(
         ),
         Column("nothing heard for three leases", YES_NO),
     ),
-    lambda peer, readings, clone, gate, no_sign: silence(readings, clone, gate, no_sign, peer),
+    lambda peer, readings, clone, gate, no_sign: decide_on_silence(readings, clone, gate, no_sign, peer),
     ("**takes over**", "**takes over** with what works", "**holding**", "**waits**, and asks again"),
 )
 
 
-def hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s: float) -> str:
-    core = passive()
+def decide_in_hold(clone: bool, forgeable: tuple[bool, bool], address: str, since_lease_s: float) -> str:
+    core = create_passive_core()
     now = NOW + 10
     long, ethernet = forgeable
     since = now - (2 * TIMING.lease_s + (0.1 if long else -0.1))
@@ -200,7 +202,7 @@ HOLD = Table(
             },
         ),
     ),
-    hold,
+    decide_in_hold,
     ("keeps holding", "**takes over**", "**takes over**, and yields to a late answer"),
 )
 
@@ -208,19 +210,20 @@ HOLD = Table(
 # How long it must be silent ------------------------------------------------------------------------------------
 
 
-def patience(end: str, settings: str, stood_still_s: float) -> str:
-    core = passive()
+def decide_dead_time(end: str, settings: str, stood_still_s: float) -> str:
+    core = create_passive_core()
     core.replan(replace(core.plan, paths=(Path("sync", "sync", "sync0", direct=True),)), NOW)
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
     last = NOW + 0.01
     core.ports["lan0"].unanswered = TIMING.round_probes
-    core.peer = beat(revision=1 if settings == "differ" else 0)
+    core.peer = make_heartbeat(revision=1 if settings == "differ" else 0)
     core.peer_at = last - stood_still_s
-    core.handle(events.Heard("sync", core.peer), last)  # its last heartbeat, and the first one after a standstill
+    # The peer's last heartbeat before a stall, and its first one after it.
+    core.handle(events.Heard("sync", core.peer), last)
     if settings == "expected":
         core.handle(events.SettingsExpected(), last)
     if end == "goodbye":
-        core.handle(events.Heard("sync", beat(kind=MessageType.BYE, motive=HandoverReason.STOP)), last)
+        core.handle(events.Heard("sync", make_heartbeat(kind=MessageType.BYE, motive=HandoverReason.STOP)), last)
     elif end == "carrier":
         core.handle(events.Carrier("sync0", False), last)
     for ms in range(3000):
@@ -255,7 +258,7 @@ PATIENCE = Table(
             {"no": (0.0,), "for 0.5 s": (0.5,), "for almost a lease": (TIMING.lease_s - 0.1,)},
         ),
     ),
-    patience,
+    decide_dead_time,
     tuple(f"**takes over** after {time}" for time in ("0.03 s", "0.16 s", "0.63 s", "2.0 s")),
 )
 
@@ -263,14 +266,18 @@ PATIENCE = Table(
 # Starting ------------------------------------------------------------------------------------------------------
 
 
-def starting(created: bool, listened: bool, heard: str, older: str) -> str:
+def decide_at_startup(created: bool, listened: bool, heard: str, older: str) -> str:
     stale = older != "no"
-    core = Core(plan(peer=not created, data=True), Start(3.0, followed=stale, behind=stale, claim=created), NOW)
+    core = Core(make_plan(peer=not created, data=True), Start(3.0, followed=stale, behind=stale, claim=created), NOW)
     if core.role is Role.ACTIVE:
         return "**takes over**"
     core.handle(events.Carrier("lan0", True), NOW)
     now = NOW + {"no": 3.1, "waits": 3.1, "waited": 63.1}[older] if listened else NOW + 1
-    heartbeats = {"active": beat(), "listens": beat(Role.PASSIVE, listening=True), "listened": beat(Role.PASSIVE)}
+    heartbeats = {
+        "active": make_heartbeat(),
+        "listens": make_heartbeat(Role.PASSIVE, listening=True),
+        "listened": make_heartbeat(Role.PASSIVE),
+    }
     if heard != "nobody":
         core.handle(events.Heard("sync", heartbeats[heard]), now)
     core.wake(now)
@@ -307,7 +314,7 @@ STARTING = Table(
             {"no": ("no",), "yes; the extra wait runs": ("waits",), "yes; it has waited": ("waited",)},
         ),
     ),
-    starting,
+    decide_at_startup,
     (
         "**takes over**",
         "keeps listening",
@@ -319,20 +326,22 @@ STARTING = Table(
 )
 
 
-def restarted(heard: str, valid: bool) -> str:
+def decide_after_agent_restart(heard: str, valid: bool) -> str:
     start = Start(hold_s=1.0, adopt=Term(1, A), adopt_until=NOW + (2.0 if valid else 0.01))
-    core = Core(plan(), start, NOW)
+    core = Core(make_plan(), start, NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     effects: list[events.Effect] = []
     if heard != "nobody":
-        effects += core.handle(events.Heard("sync", beat(Role.ACTIVE if heard == "active" else Role.PASSIVE)), NOW)
+        effects += core.handle(
+            events.Heard("sync", make_heartbeat(Role.ACTIVE if heard == "active" else Role.PASSIVE)), NOW
+        )
     for step in range(1, 100):
         effects += core.wake(NOW + step * 0.001)
     return (
         "**goes on** in its term"
         if core.role is Role.ACTIVE
         else "releases, and listens"
-        if (events.Release in kinds(effects))
+        if (events.Release in list_effect_types(effects))
         else "listens"
     )
 
@@ -347,6 +356,6 @@ RESTARTED = Table(
         ),
         Column("its lease after the probes", {"runs": (True,), "is over": (False,)}),
     ),
-    restarted,
+    decide_after_agent_restart,
     ("**goes on** in its term", "releases, and listens"),
 )

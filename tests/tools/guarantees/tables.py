@@ -8,15 +8,15 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-#: Any value of this column gives the same.
+#: The cell text for a column whose value does not affect the outcome.
 ANY = "–"
 
 
 @dataclass(frozen=True)
 class Column:
-    """One kind of evidence.
+    """One input of a decision table.
 
-    :param values: each value in words, and all the states of the code that these words stand for.
+    :param values: each label, and all the states of the code that it stands for.
     """
 
     name: str
@@ -25,7 +25,7 @@ class Column:
 
 @dataclass(frozen=True)
 class Row:
-    """Cases with one outcome; a cell is the set of a column's values for which it is so."""
+    """Cases with the same outcome. Each cell is the set of a column's values that lead to it."""
 
     cells: tuple[frozenset[str], ...]
     outcome: str
@@ -36,12 +36,11 @@ class Row:
 
 @dataclass(frozen=True)
 class Table:
-    """A question that the code answers.
+    """A decision table, computed by running the code on every combination of inputs.
 
-    :param decide: gets a state for each column, asks the code, and returns what it does, in words.
-    :param outcomes: everything that it may do. One that never comes is an error: then a state is not one in which the
-        code can be.
-    :param outcome: the heading of what it does.
+    :param decide: gets a state for each column, runs the code, and describes the outcome.
+    :param outcomes: all possible outcomes. One that never occurs is an error, because a state must be unreachable.
+    :param outcome: the heading of the outcome column.
     """
 
     title: str
@@ -57,7 +56,7 @@ class Table:
 
     @cached_property
     def by_case(self) -> dict[tuple[str, ...], str]:
-        """What the code does in each case; words that stand for states with different outcomes are an error."""
+        """The outcome of each case. A label whose states have different outcomes is an error."""
         by_case = {}
         for case in self.cases():
             chosen = (column.values[value] for column, value in zip(self.columns, case, strict=True))
@@ -89,7 +88,7 @@ class Table:
             groups.setdefault(tuple(self._rows((*case, value))), []).append(value)
         return [((frozenset(values), *cells), outcome) for below, values in groups.items() for cells, outcome in below]
 
-    def markdown(self) -> str:
+    def to_markdown(self) -> str:
         """Return the table as Markdown; columns in which nothing matters are left out."""
         rows = self.rows()
         kept = [

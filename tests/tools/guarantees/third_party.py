@@ -1,4 +1,4 @@
-"""What a gateway does that hears nothing, where an arbiter is named: asked of a real core."""
+"""The decision table for a gateway that has an arbiter, and whose peer is silent."""
 
 from __future__ import annotations
 
@@ -8,18 +8,18 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, Role
 
-from .cores import NOW, TIMING, YES_NO, active, beat, passive
+from .cores import NOW, TIMING, YES_NO, create_active_core, create_passive_core, make_heartbeat
 from .tables import Column, Table
 
 
-def doubt(role: Role, word: ArbiterReply, required: bool) -> str:
-    """Return what comes of it within four leases."""
-    core = active() if role is Role.ACTIVE else passive()
+def decide_with_arbiter(role: Role, word: ArbiterReply, required: bool) -> str:
+    """Return what a gateway does within four leases, given the arbiter's reply."""
+    core = create_active_core() if role is Role.ACTIVE else create_passive_core()
     use = ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
     core.replan(replace(core.plan, arbiter=use), NOW + 1)
     other = Role.PASSIVE if role is Role.ACTIVE else Role.ACTIVE
     core.handle(events.AddressSeen("lan0", core.peer_mac("lan0"), core.plan.addresses[0]), NOW + 1)
-    core.handle(events.Heard("sync", beat(other), echo_at=NOW + 1), NOW + 1)
+    core.handle(events.Heard("sync", make_heartbeat(other), echo_at=NOW + 1), NOW + 1)
     steps = round(4 * TIMING.lease_s / 0.01)
     for step in range(1, steps):
         now = NOW + 1 + step * 0.01
@@ -30,11 +30,11 @@ def doubt(role: Role, word: ArbiterReply, required: bool) -> str:
             elif isinstance(effect, events.Renew):
                 core.handle(events.Renewed(now), now)
         if core.role is not role:
-            return words(core, now - NOW - 1)
+            return describe_outcome(core, now - NOW - 1)
     return "goes on" if role is Role.ACTIVE else "waits, and asks again"
 
 
-def words(core: Core, after_s: float) -> str:
+def describe_outcome(core: Core, after_s: float) -> str:
     what = "**takes over**" if core.role is Role.ACTIVE else "**releases**"
     if after_s < TIMING.lease_s / 2:
         return what
@@ -53,7 +53,7 @@ ARBITER = Table(
         ),
         Column("it is required", YES_NO),
     ),
-    doubt,
+    decide_with_arbiter,
     (
         "goes on",
         "waits, and asks again",

@@ -1,4 +1,4 @@
-"""The decision core by itself: guards that stand behind one another, each alone; and the tables' completeness."""
+"""Each safeguard of the decision core in isolation, and the completeness of its tables."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ NOW = 1000.0
 PLAN = Plan("a" * 32, "b" * 32, "gw-b", (Path("sync", "sync", "sync0"),), ("lan0",), ("10.0.0.100",), Timing())
 
 
-def active_core() -> Core:
+def create_active_core() -> Core:
     """A core that is active and has renewed its lease at NOW."""
     core = Core(PLAN, Start(hold_s=3, claim=True), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
@@ -47,40 +47,40 @@ def active_core() -> Core:
     return core
 
 
-def kinds(effects: list[events.Effect]) -> list[type]:
+def list_effect_types(effects: list[events.Effect]) -> list[type]:
     return [type(effect) for effect in effects]
 
 
 def test_renewal_of_an_expired_address_is_undone() -> None:
-    core = active_core()
+    core = create_active_core()
     effects = core.handle(events.Renewed(NOW + 2.1), NOW + 2.1)
-    assert events.Release in kinds(effects)
+    assert events.Release in list_effect_types(effects)
     assert core.role is Role.PASSIVE
 
 
 def test_stalled_loop_with_an_expired_lease_releases_first() -> None:
-    core = active_core()
+    core = create_active_core()
     effects = core.recover_from_stall(2.5, NOW + 2.6)
-    assert next(kind for kind in kinds(effects) if kind is not events.Note) is events.Release
+    assert next(kind for kind in list_effect_types(effects) if kind is not events.Note) is events.Release
     assert core.role is Role.PASSIVE
 
 
 def test_stalled_loop_with_a_valid_lease_keeps_it_without_renewing() -> None:
-    core = active_core()
+    core = create_active_core()
     effects = core.recover_from_stall(1.5, NOW + 1.6)
     assert core.role is Role.ACTIVE
-    assert events.Release not in kinds(effects)
-    assert events.Renew not in kinds(effects)
+    assert events.Release not in list_effect_types(effects)
+    assert events.Renew not in list_effect_types(effects)
 
 
 def test_expired_lease_is_never_renewed() -> None:
-    core = active_core()
+    core = create_active_core()
     effects = core.wake(NOW + 2.2)
-    assert events.Renew not in kinds(effects)
-    assert events.Release in kinds(effects)
+    assert events.Renew not in list_effect_types(effects)
+    assert events.Release in list_effect_types(effects)
 
 
-def released(effects: list[events.Effect]) -> bool:
+def claim_says_peer_released(effects: list[events.Effect]) -> bool:
     return next(effect.released for effect in effects if isinstance(effect, events.Claim))
 
 
@@ -88,10 +88,10 @@ def test_claim_reports_whether_the_peers_services_have_stopped() -> None:
     for options, expected in (({}, False), ({"released": True}, True), ({"out_of_hold": True}, True)):
         core = Core(PLAN, Start(hold_s=3), NOW)
         core.claim("test", (), **options)
-        assert released(core.wake(NOW)) is expected
+        assert claim_says_peer_released(core.wake(NOW)) is expected
     core = Core(replace(PLAN, peer="", peer_name=""), Start(hold_s=3), NOW)
     core.claim("test", ())
-    assert released(core.wake(NOW)), "there is no other one"
+    assert claim_says_peer_released(core.wake(NOW)), "there is no other one"
 
 
 def test_wait_for_the_peers_lease_is_capped() -> None:
@@ -109,7 +109,7 @@ def test_wait_for_the_peers_lease_is_capped() -> None:
 
 @pytest.mark.parametrize(("carrier", "role"), [(True, Role.ACTIVE), (False, Role.PASSIVE)])
 def test_forgeable_arp_replies_cause_no_claim_without_a_carrier(carrier: bool, role: Role) -> None:
-    """The other gateway's MAC was never told, so its answers count for two leases only."""
+    """The peer's MAC is unknown, so its ARP replies count for two leases only."""
     core = Core(PLAN, Start(hold_s=0), NOW)
     core.handle(events.Carrier("lan0", carrier), NOW)
     core.passive.hold = LeaseWait(NOW, NOW + 2, next_probe=NOW)
@@ -118,7 +118,7 @@ def test_forgeable_arp_replies_cause_no_claim_without_a_carrier(carrier: bool, r
 
 
 def test_core_time_never_decreases() -> None:
-    core = active_core()
+    core = create_active_core()
     core.wake(NOW + 0.1)
     core.wake(NOW - 50)
     assert core.now == NOW + 0.1
@@ -126,7 +126,7 @@ def test_core_time_never_decreases() -> None:
 
 @pytest.mark.parametrize("readings", list(itertools.product(Reading, repeat=2)))
 @pytest.mark.parametrize("gated", [True, False])
-def test_silence_table_covers_every_case(readings: tuple[Reading, ...], gated: bool) -> None:
+def test_peer_silence_decision_table_covers_every_case(readings: tuple[Reading, ...], gated: bool) -> None:
     verdict = tables.judge_silence(readings, gated)
     if Reading.ANSWERED in readings:
         assert verdict is Verdict.HOLD
@@ -165,7 +165,7 @@ def test_both_gateways_choose_the_same_tie_winner(winner: object) -> None:
         ({"causes": frozenset({Cause(CauseKind.DISK)})}, {}, False),
     ],
 )
-def test_passive_gateway_outranks_a_starting_peer_that_is_no_fitter(
+def test_passive_gateway_claims_unless_the_starting_peer_is_better_suited(
     mine: dict[str, Any], theirs: dict[str, Any], goes: bool
 ) -> None:
     alike = {"served": False, "term": Term(1, "a"), "position": 1, "causes": frozenset(), "node": "a"}
@@ -183,13 +183,20 @@ def test_gateway_that_served_guests_wins_regardless_of_term() -> None:
 
 @pytest.mark.parametrize("motive", list(HandoverReason))
 def test_handover_to_a_gateway_without_carrier_is_refused(motive: HandoverReason) -> None:
-    assert tables.why_not_ready(motive, frozenset(), frozenset(), False, False, Role.PASSIVE, any_carrier=False)
+    assert tables.find_handover_obstacle(
+        motive, frozenset(), frozenset(), False, False, Role.PASSIVE, any_carrier=False
+    )
 
 
-def test_a_stopping_gateway_hands_over_to_any_that_can_hold_the_address() -> None:
+def test_stopping_gateway_hands_over_to_any_peer_that_can_hold_the_address() -> None:
     ill = frozenset({Cause(CauseKind.DISK), Cause(CauseKind.NO_REFERENCE)})
-    assert tables.why_not_ready(HandoverReason.STOP, ill, frozenset(), True, True, Role.PASSIVE, any_carrier=True) == ""
-    assert tables.why_not_ready(HandoverReason.REQUEST, ill, frozenset(), False, False, Role.PASSIVE, any_carrier=True)
+    assert (
+        tables.find_handover_obstacle(HandoverReason.STOP, ill, frozenset(), True, True, Role.PASSIVE, any_carrier=True)
+        == ""
+    )
+    assert tables.find_handover_obstacle(
+        HandoverReason.REQUEST, ill, frozenset(), False, False, Role.PASSIVE, any_carrier=True
+    )
 
 
 def test_fault_counts_at_once_and_recovery_after_a_delay() -> None:

@@ -1,4 +1,4 @@
-"""The preferred gateway in the settings: form, rules, storage, older versions, words."""
+"""The preferred-gateway setting: format, validation, storage, older versions and status text."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_preferred_gateway_is_stored(tmp_path: Path) -> None:
         ({"name": "", "left_s": None, "why": "", "delay_s": 600}, "active", ""),
     ],
 )
-def test_failback_status_text(found: dict[str, object] | None, role: str, said: str) -> None:
+def test_failback_status_is_described_in_text(found: dict[str, object] | None, role: str, said: str) -> None:
     text = words.describe_preference({"preference": found, "node": {"role": role}})
     assert said in text
     assert bool(text) == bool(said)

@@ -1,4 +1,4 @@
-"""Each hard case has scenarios, each scenario exists, and what neither simulator nor chaos shows has a reason."""
+"""Each hard case has existing scenarios, and a reason if the simulator or the chaos driver omits it."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ KINDS = TESTS / "tools" / "chaos" / "kinds.py"
 
 
 @cache
-def functions(module: Path) -> set[str]:
+def list_functions(module: Path) -> set[str]:
     return {each.name for each in ast.parse(module.read_text()).body if isinstance(each, ast.FunctionDef)}
 
 
 @cache
-def kinds() -> set[str]:
-    """Return the kinds of faults that the driver of the lab knows."""
+def list_chaos_fault_kinds() -> set[str]:
+    """Return the kinds of faults that the chaos driver can inject."""
     return {
         key.value
         for each in ast.parse(KINDS.read_text()).body
@@ -40,11 +40,11 @@ def test_each_scenario_exists(case: HardCase) -> None:
     for scenario in case.scenarios:
         module, _, name = scenario.partition("::")
         assert name.startswith("test_"), scenario
-        assert name in functions(TESTS / module), scenario
+        assert name in list_functions(TESTS / module), scenario
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_hard_case_is_simulated_and_in_chaos_or_has_a_reason(case: HardCase) -> None:
+def test_each_hard_case_has_simulation_and_chaos_coverage_or_an_exemption(case: HardCase) -> None:
     simulated = any(scenario.startswith("simulation/") for scenario in case.scenarios)
     assert simulated is not bool(case.not_simulated), "a scenario of the simulator, or a reason, and not both"
     assert bool(case.chaos) is not bool(case.not_in_chaos), "a kind of fault, or a reason, and not both"
@@ -65,4 +65,4 @@ def test_each_case_that_the_source_cites_exists() -> None:
 
 def test_each_named_fault_exists_in_the_chaos_driver() -> None:
     named = {kind for case in HARD_CASES for kind in case.chaos}
-    assert not KINDS.exists() or named <= kinds()
+    assert not KINDS.exists() or named <= list_chaos_fault_kinds()

@@ -1,4 +1,4 @@
-"""The generated pages are what the decision code yields, and have every combination of evidence once."""
+"""The generated guarantee pages match the decision code, and list every combination of inputs once."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.tools.guarantees.questions import TABLES
 from tests.tools.guarantees.tables import Column, Table
 
 AGAIN = "run `python -m tests.tools.guarantees`"
-#: How the decision code takes the role, and gives it up.
+#: The methods by which the decision core claims and releases the role.
 MOVES = ("claim", "step_down")
 
 
@@ -31,7 +31,7 @@ def test_generated_file_is_up_to_date(path: Path) -> None:
 
 
 @pytest.mark.parametrize("table", TABLES, ids=lambda table: table.title)
-def test_each_combination_is_in_one_row(table: Table) -> None:
+def test_each_input_combination_is_in_exactly_one_table_row(table: Table) -> None:
     rows = table.rows()
     for case in table.cases():
         fitting = [row for row in rows if row.fits(case)]
@@ -40,7 +40,7 @@ def test_each_combination_is_in_one_row(table: Table) -> None:
 
 
 def test_every_claim_and_step_down_is_covered_by_a_table(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A table whose states the code cannot be in misses what it does: so none of its calls may be left out."""
+    """The tables must reach every call that claims or releases the role, or they would omit behaviour."""
     places = {
         (file.name, node.lineno)
         for file in Path(tables.__file__).parent.glob("*.py")
@@ -60,7 +60,7 @@ def test_every_claim_and_step_down_is_covered_by_a_table(monkeypatch: pytest.Mon
     for name in MOVES:
         monkeypatch.setattr(Core, name, watched(getattr(Core, name)))
     for table in TABLES:
-        assert replace(table).by_case  # asked anew
+        assert replace(table).by_case  # evaluate a fresh copy of the table, without cached results
     assert len(places) > 15, places - reached
     assert places <= reached, places - reached
 
@@ -84,7 +84,7 @@ def test_cases_with_the_same_outcome_share_a_row() -> None:
     yes_no = {"yes": (True,), "no": (False,)}
     columns = tuple(Column(name, yes_no) for name in "abc")
     table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
-    assert table.markdown().splitlines() == [
+    assert table.to_markdown().splitlines() == [
         "| a | b | it |",
         "| --- | --- | --- |",
         "| yes | yes | True |",

@@ -44,7 +44,7 @@ def gateway(tmp_path, monkeypatch):
     return Gateway(tmp_path / "absence", monkeypatch)
 
 
-def test_the_alarm_after_a_boot_outlasts_restarts_and_ends_when_the_peer_is_heard(gateway):
+def test_absence_alarm_survives_restarts_and_ends_when_the_peer_is_heard(gateway):
     gateway.alarms()
     gateway.reboot()
     assert gateway.alarms(role=Role.PASSIVE) == []
@@ -56,7 +56,7 @@ def test_the_alarm_after_a_boot_outlasts_restarts_and_ends_when_the_peer_is_hear
     assert gateway.alarms() == []
 
 
-def test_the_alarm_ends_when_the_peer_is_replaced(gateway):
+def test_absence_alarm_ends_when_the_peer_is_replaced(gateway):
     gateway.reboot()
     gateway.plan.peer = ""
     assert gateway.alarms() == []
@@ -64,34 +64,34 @@ def test_the_alarm_ends_when_the_peer_is_replaced(gateway):
     assert gateway.alarms() == []
 
 
-def test_a_restart_that_keeps_the_addresses_is_no_absence(gateway):
+def test_restart_that_keeps_the_addresses_raises_no_absence_alarm(gateway):
     gateway.start(adopt=TERM)
     assert gateway.alarms() == []
 
 
 @pytest.mark.parametrize(("pause_s", "alarms"), [(10, []), (MAX_PAUSE_S, ["stale"])])
-def test_only_a_long_stop_of_the_agent_beside_a_silent_peer_is_an_absence(gateway, pause_s, alarms):
+def test_agent_stop_with_a_silent_peer_raises_the_absence_alarm_only_if_long(gateway, pause_s, alarms):
     gateway.alarms()
     gateway.start(after_s=pause_s)
     assert gateway.alarms(NEXT_TERM) == alarms
 
 
-def test_a_stop_of_the_agent_beside_a_living_peer_is_an_absence(gateway):
+def test_agent_stop_with_a_live_peer_raises_the_absence_alarm(gateway):
     gateway.start()
     assert gateway.alarms(NEXT_TERM) == ["stale"]
 
 
-def test_a_machine_that_stood_still_and_finds_no_peer_was_absent(gateway):
+def test_stalled_machine_that_finds_no_peer_raises_the_absence_alarm(gateway):
     gateway.alarms(role=Role.PASSIVE)
     assert gateway.alarms(NEXT_TERM) == ["stale"]
 
 
-def test_a_takeover_is_no_absence(gateway):
+def test_takeover_raises_no_absence_alarm(gateway):
     gateway.alarms(role=Role.PASSIVE, heard=True)
     assert gateway.alarms(NEXT_TERM) == []
 
 
-def test_the_alarm_is_not_raised_twice_and_needs_no_shared_database(gateway):
+def test_absence_alarm_is_not_duplicated_and_needs_no_shared_database(gateway):
     gateway.reboot()
     assert gateway.alarms(behind=True) == []
     gateway.plan.data = False

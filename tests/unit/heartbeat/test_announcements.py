@@ -40,19 +40,21 @@ class Wire:
     def close(self) -> None: ...
 
 
-def frames_of(name: str) -> Frames:
+def make_frames(name: str) -> Frames:
     return Frames((f"{name} request".encode(), f"{name} reply".encode()), b"probe")
 
 
-def many(count: int) -> dict[str, PortFrames]:
+def make_alias_frames(count: int) -> dict[str, PortFrames]:
     return {
-        port: PortFrames([frames_of(f"{port} vip")], aliases=[frames_of(f"{port} {at}") for at in range(count // 2)])
+        port: PortFrames(
+            [make_frames(f"{port} vip")], aliases=[make_frames(f"{port} {at}") for at in range(count // 2)]
+        )
         for port in ("lan0", "lan1")
     }
 
 
-def run(announcer: Announcer, now: float) -> float:
-    """Let the loop turn until nothing is due."""
+def run_announcer(announcer: Announcer, now: float) -> float:
+    """Run the announcer until nothing is due."""
     while (due := announcer.due) < NEVER:
         now = max(now, due)
         announcer.step(now)
@@ -62,10 +64,10 @@ def run(announcer: Announcer, now: float) -> float:
 def test_virtual_ips_are_announced_first_and_aliases_round_by_round() -> None:
     wire = Wire()
     announcer = Announcer(wire)
-    announcer.announce(many(1000), {}, again=False, now=5.0)
+    announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)
     assert len(wire.sent) <= 4 + BATCH_SIZE, "a turn of the loop sends one portion"
     assert [frame[5:8] for _port, frame in wire.sent[:4]] == [b"vip"] * 4
-    run(announcer, 5.0)
+    run_announcer(announcer, 5.0)
     assert len(wire.sent) == 4 + 2000
     first = [frame for _port, frame in wire.sent[4:1004]]
     assert all(frame.endswith(b"request") for frame in first)
@@ -77,35 +79,35 @@ def test_full_send_queue_loses_no_announcement() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     wire.room = 100
-    announcer.announce(many(1000), {}, again=False, now=5.0)
+    announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)
     assert announcer.due == 5.0 + QUEUE_FULL_RETRY_S
     wire.room = 10**6
-    run(announcer, 5.0)
+    run_announcer(announcer, 5.0)
     assert len(set(wire.sent)) == len(wire.sent) == 2004
 
 
 def test_repeated_announcement_is_paced_and_also_sent_by_unicast() -> None:
     wire = Wire()
     announcer = Announcer(wire)
-    announcer.announce(many(1000), {"lan0": [NEIGHBOUR]}, again=True, now=5.0)
+    announcer.announce(make_alias_frames(1000), {"lan0": [NEIGHBOUR]}, again=True, now=5.0)
     assert sum(frame.startswith(NEIGHBOUR) for _port, frame in wire.sent) == 1
     assert announcer.due == 5.0 + REPEAT_BATCH_INTERVAL_S
-    assert run(announcer, 5.0) > 6.0
+    assert run_announcer(announcer, 5.0) > 6.0
 
 
-def test_a_repetition_does_not_slow_down_a_first_round() -> None:
+def test_repeated_announcement_does_not_slow_down_the_first_round() -> None:
     wire = Wire()
     announcer = Announcer(wire)
-    announcer.announce(many(1000), {}, again=False, now=5.0)
-    announcer.announce(many(1000), {}, again=True, now=5.001)
-    assert run(announcer, 5.001) < 5.1
+    announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)
+    announcer.announce(make_alias_frames(1000), {}, again=True, now=5.001)
+    assert run_announcer(announcer, 5.001) < 5.1
     assert len({frame for _port, frame in wire.sent}) == 2004
 
 
 def test_nothing_is_announced_after_a_release() -> None:
     wire = Wire()
     announcer = Announcer(wire)
-    announcer.announce(many(1000), {}, again=False, now=5.0)
+    announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)
     announcer.stop()
     before = len(wire.sent)
     announcer.step(6.0)
@@ -114,7 +116,7 @@ def test_nothing_is_announced_after_a_release() -> None:
 
 
 def test_frame_built_from_the_template_parses_in_scapy() -> None:
-    """The frames of a port are one that scapy built, with each address put in its place."""
+    """Scapy builds one template frame per port, and each address is inserted into it."""
     from scapy.layers.l2 import ARP, Ether
 
     addresses = ("10.0.0.7", "10.255.3.9")
@@ -135,15 +137,15 @@ def test_thousand_frames_are_built_in_one_request() -> None:
 
 def test_scapy_process_is_reused_and_restarted_after_it_dies() -> None:
     wanted = [FrameRequest("10.0.0.7", MAC)]
-    first = builders(wanted)
+    first = list_builder_processes(wanted)
     built = build_frames(wanted)
     assert len(first) == 1
-    assert builders(wanted) == first
+    assert list_builder_processes(wanted) == first
     for pid in first:
         os.kill(pid, signal.SIGKILL)
     assert build_frames(wanted) == built
-    assert len(builders(wanted)) == 1
-    assert builders(wanted) != first
+    assert len(list_builder_processes(wanted)) == 1
+    assert list_builder_processes(wanted) != first
 
 
 def test_scapy_error_is_reported_and_the_next_request_works() -> None:
@@ -152,8 +154,8 @@ def test_scapy_error_is_reported_and_the_next_request_works() -> None:
     assert len(build_frames([FrameRequest("10.0.0.7", MAC)])) == 1
 
 
-def builders(wanted: list[FrameRequest]) -> list[int]:
-    """Return the processes that build this process's frames, after they were asked."""
+def list_builder_processes(wanted: list[FrameRequest]) -> list[int]:
+    """Return the child processes that build frames for this process."""
     build_frames(wanted)
     children = []
     for listing in Path("/proc/self/task").glob("*/children"):

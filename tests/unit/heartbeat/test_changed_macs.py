@@ -1,4 +1,4 @@
-"""A port gets another MAC, as a bond does: the other gateway is no other device, and another device still is one."""
+"""A changed MAC of the peer is no address conflict, but a foreign device still is."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from flask_hsmx_cluster.core.decision.evidence import FORMER_MAC_GRACE_S
 from flask_hsmx_cluster.core.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
 from flask_hsmx_cluster.core.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
 from flask_hsmx_cluster.core.linux.netlink import RTM_NEWLINK
-from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, link, runtime_of
+from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, make_link_message, runtime_of
 
 NEW = bytes.fromhex("020000001100")
 GUEST = bytes.fromhex("02eeeeeeeeee")
 
 
 class Watcher:
-    """A passive gateway, and what it has said of conflicts."""
+    """A passive gateway and the address conflicts that it has reported."""
 
     def __init__(self) -> None:
         self.core = core_at(1000.0)
@@ -54,7 +54,7 @@ def watcher() -> Watcher:
     return watcher
 
 
-def test_a_mac_that_answers_before_it_is_signed_is_no_alarm_and_no_evidence(watcher: Watcher) -> None:
+def test_new_peer_mac_is_ignored_until_a_heartbeat_signs_it(watcher: Watcher) -> None:
     answered_at = watcher.core.now
     assert not watcher.run(2, PEER_MAC, NEW)
     assert watcher.core.ports["lan0"].answered_at == answered_at
@@ -62,7 +62,7 @@ def test_a_mac_that_answers_before_it_is_signed_is_no_alarm_and_no_evidence(watc
     assert not watcher.said
 
 
-def test_an_alarm_ends_when_its_mac_is_signed(watcher: Watcher) -> None:
+def test_conflict_alarm_ends_when_the_peer_signs_the_mac(watcher: Watcher) -> None:
     assert watcher.run(MAC_SIGNING_TIMEOUT_S + 1, PEER_MAC, NEW)
     assert not watcher.run(0.1, NEW)
 
@@ -72,12 +72,12 @@ def test_former_peer_mac_counts_as_a_conflict_only_after_a_grace_period(watcher:
     assert watcher.run(MAC_SIGNING_TIMEOUT_S + 2, NEW, PEER_MAC)
 
 
-def test_the_new_mac_is_known_while_the_settings_differ(watcher: Watcher) -> None:
+def test_new_peer_mac_is_learned_while_the_settings_differ(watcher: Watcher) -> None:
     watcher.run(1, NEW, NEW)
     assert not watcher.run(5, NEW, NEW, later_settings=True)
 
 
-def test_a_mac_that_changed_while_this_gateway_was_off_is_no_alarm() -> None:
+def test_peer_mac_change_while_this_gateway_was_off_raises_no_alarm() -> None:
     watcher = Watcher()
     assert not watcher.run(0.3, None, NEW)
     assert not watcher.run(5, NEW, NEW)
@@ -98,6 +98,8 @@ def test_many_conflicting_macs_raise_one_alarm_and_are_bounded(watcher: Watcher)
 
 def test_the_next_heartbeat_signs_the_new_mac() -> None:
     runtime = runtime_of(core_at(0.0))
-    runtime.handle_netlink([(RTM_NEWLINK, 1, memoryview(bytes(link(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))])
+    runtime.handle_netlink(
+        [(RTM_NEWLINK, 1, memoryview(bytes(make_link_message(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))]
+    )
     assert runtime._build_heartbeat(MessageType.BEAT, HandoverReason.REQUEST).ports[0].mac == NEW
     assert runtime.stale

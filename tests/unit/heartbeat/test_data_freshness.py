@@ -1,4 +1,4 @@
-"""What a gateway remembers of its data, and what people are told of it."""
+"""How a gateway tracks the freshness of its data, and how the status reports it."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
     FreshnessTracker,
     boot_time_of,
-    current_freshness,
+    compute_freshness,
 )
-from tests.unit.heartbeat.test_status import alarms_and_data, runtime_of
+from tests.unit.heartbeat.test_status import get_alarms_and_data_status, runtime_of
 
 NOW = 1000.0
 WALL = datetime(2030, 5, 6, 7, 8, 9, tzinfo=UTC)
@@ -29,71 +29,75 @@ PLAN = Plan(
 )
 
 
-def core_of(start: Start | None = None, plan: Plan = PLAN) -> Core:
+def create_core(start: Start | None = None, plan: Plan = PLAN) -> Core:
     return Core(plan, start or Start(hold_s=3), NOW)
 
 
-def hears(core: Core, synchronous: bool, now: float = NOW) -> Core:
+def receive_heartbeat(core: Core, synchronous: bool, now: float = NOW) -> Core:
     core.handle(events.Heard("sync", Heartbeat(MessageType.BEAT, Role.ACTIVE, synchronous=synchronous)), now)
     return core
 
 
 def test_freshness_is_unchanged_without_peer_contact() -> None:
     known = DataFreshness(True, True, TEXT, "")
-    assert current_freshness(known, core_of(), None, NOW, WALL) == known
+    assert compute_freshness(known, create_core(), None, NOW, WALL) == known
 
 
 def test_synchronous_follower_records_the_sync_time() -> None:
-    assert current_freshness(DataFreshness(), hears(core_of(), True), None, NOW, WALL) == DataFreshness(
+    assert compute_freshness(DataFreshness(), receive_heartbeat(create_core(), True), None, NOW, WALL) == DataFreshness(
         True, False, TEXT
     )
 
 
 def test_lagging_follower_keeps_its_last_sync_time() -> None:
     known = DataFreshness(True, False, "2029-01-01T00:00:00+00:00")
-    assert current_freshness(known, hears(core_of(), False), None, NOW, WALL) == replace(known, behind=True)
+    assert compute_freshness(known, receive_heartbeat(create_core(), False), None, NOW, WALL) == replace(
+        known, behind=True
+    )
 
 
 def test_newly_joined_gateway_has_no_sync_time() -> None:
-    assert current_freshness(DataFreshness(), hears(core_of(), False), None, NOW, WALL) == DataFreshness(True, True, "")
+    assert compute_freshness(
+        DataFreshness(), receive_heartbeat(create_core(), False), None, NOW, WALL
+    ) == DataFreshness(True, True, "")
 
 
 def test_demoted_gateway_was_in_sync_until_its_demotion() -> None:
-    core = core_of(Start(hold_s=3, claim=True))
+    core = create_core(Start(hold_s=3, claim=True))
     core.step_down("a test", core.phase)
-    freshness = current_freshness(DataFreshness(), hears(core, False), None, NOW, WALL)
+    freshness = compute_freshness(DataFreshness(), receive_heartbeat(core, False), None, NOW, WALL)
     assert freshness == DataFreshness(True, True, TEXT)
 
 
 def test_active_gateway_records_when_it_became_degraded() -> None:
-    core = core_of(Start(hold_s=3, claim=True))
-    freshness = current_freshness(DataFreshness(), core, NOW - 9, NOW, WALL)
+    core = create_core(Start(hold_s=3, claim=True))
+    freshness = compute_freshness(DataFreshness(), core, NOW - 9, NOW, WALL)
     assert freshness == DataFreshness(degraded_at="2030-05-06T07:08:00+00:00")
-    assert current_freshness(freshness, core, NOW - 3, NOW, WALL) == freshness, (
+    assert compute_freshness(freshness, core, NOW - 3, NOW, WALL) == freshness, (
         "it goes on, whatever a restarted agent has measured"
     )
-    assert current_freshness(freshness, core, None, NOW, WALL) == DataFreshness()
+    assert compute_freshness(freshness, core, None, NOW, WALL) == DataFreshness()
 
 
 def test_freshness_is_empty_without_a_peer_or_shared_data() -> None:
     known = DataFreshness(True, True, TEXT, TEXT)
     for plan in (replace(PLAN, peer=""), replace(PLAN, data=False)):
-        assert current_freshness(known, core_of(plan=plan), None, NOW, WALL) == DataFreshness()
+        assert compute_freshness(known, create_core(plan=plan), None, NOW, WALL) == DataFreshness()
 
 
 def test_changes_are_stored_at_once_and_the_sync_time_once_a_minute() -> None:
     written: list[DataFreshness] = []
-    store = SimpleNamespace(standing=lambda: DataFreshness(), save_data_freshness=written.append)
+    store = SimpleNamespace(data_freshness=lambda: DataFreshness(), save_data_freshness=written.append)
     keeper = FreshnessTracker(SimpleNamespace(store=store, keep=lambda _name, job: job()))  # type: ignore[arg-type]
     keeper.load()
-    core = hears(core_of(), True)
+    core = receive_heartbeat(create_core(), True)
     keeper.tick(core, None, NOW)
     keeper.tick(core, None, NOW + IN_SYNC_WRITE_INTERVAL_S - 1)
     assert len(written) == 1
-    hears(core, False, NOW + 1)
+    receive_heartbeat(core, False, NOW + 1)
     keeper.tick(core, None, NOW + 1)
     assert [freshness.behind for freshness in written] == [False, True]
-    hears(core, True, NOW + 2)
+    receive_heartbeat(core, True, NOW + 2)
     keeper.tick(core, None, NOW + 2)
     keeper.known = replace(keeper.known, in_step_at=TEXT)
     keeper.tick(core, None, NOW + 2 + IN_SYNC_WRITE_INTERVAL_S)
@@ -106,45 +110,47 @@ def test_unreadable_timestamp_gives_none(text: str) -> None:
 
 
 def test_degraded_time_survives_an_agent_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = core_of(Start(hold_s=3, claim=True, degraded_since=NOW - 500))
+    core = create_core(Start(hold_s=3, claim=True, degraded_since=NOW - 500))
     core.handle(events.DataPromoted(core.term, True), NOW)
     from flask_hsmx_cluster.core.heartbeat.status import degraded_since
 
     assert degraded_since(core) == NOW - 500
 
 
-def waiting() -> Core:
-    return core_of(Start(hold_s=3, followed=True, behind=True))
+def create_waiting_core() -> Core:
+    return create_core(Start(hold_s=3, followed=True, behind=True))
 
 
 def test_stale_data_wait_is_reported_with_its_remaining_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    alarms, data = alarm_texts(waiting(), monkeypatch, DataFreshness(True, True, TEXT))
+    alarms, data = read_alarms_after_start(create_waiting_core(), monkeypatch, DataFreshness(True, True, TEXT))
     assert alarms["stale_wait"].text.endswith("last in sync at 2030-05-06 07:08 UTC.")
     assert data["stale"] == {"in_step_at": TEXT, "waits": True, "left_s": 58.0}
 
 
 def test_unlimited_stale_data_wait_has_no_deadline_and_names_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = waiting()
+    core = create_waiting_core()
     core.replan(replace(PLAN, timing=Timing(stale_wait_s=float("inf"))), NOW)
-    alarms, data = alarm_texts(core, monkeypatch, DataFreshness(True, True))
+    alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness(True, True))
     assert data["stale"]["left_s"] is None
     assert "advanced settings" in alarms["stale_wait"].remedy
     assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 
 def test_stale_data_alarm_lasts_until_the_peer_follows(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = core_of(Start(hold_s=3, claim=True, behind=True))
-    alarms, data = alarm_texts(core, monkeypatch, DataFreshness(False, True, TEXT))
+    core = create_core(Start(hold_s=3, claim=True, behind=True))
+    alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness(False, True, TEXT))
     assert "stale" in alarms
     assert data["stale"] == {"in_step_at": TEXT, "waits": False, "left_s": 0.0}
     core.handle(events.FollowerSeen(streaming=True, caught_up=False), NOW + 5)
-    assert "stale" in alarm_texts(core, monkeypatch, DataFreshness(False, True, TEXT))[0]
+    assert "stale" in read_alarms_after_start(core, monkeypatch, DataFreshness(False, True, TEXT))[0]
     core.handle(events.FollowerSeen(streaming=True, caught_up=True), NOW + 5)
-    alarms, data = alarm_texts(core, monkeypatch, DataFreshness())
+    alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness())
     assert "stale" not in alarms
     assert data["stale"] is None
 
 
-def alarm_texts(core: Core, monkeypatch: pytest.MonkeyPatch, known: DataFreshness) -> tuple[dict[str, Any], Any]:
+def read_alarms_after_start(
+    core: Core, monkeypatch: pytest.MonkeyPatch, known: DataFreshness
+) -> tuple[dict[str, Any], Any]:
     """Return the alarms, and what the status says of the data, five seconds after the start."""
-    return alarms_and_data(runtime_of(core), NOW + 5, known, monkeypatch)
+    return get_alarms_and_data_status(runtime_of(core), NOW + 5, known, monkeypatch)

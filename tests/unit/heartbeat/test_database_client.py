@@ -14,7 +14,7 @@ SECOND = Term(9, "a" * 32)
 
 
 class Link:
-    """Answers when it is told to."""
+    """A fake worker link that replies only when the test tells it to."""
 
     shared = True
 
@@ -70,7 +70,7 @@ def test_reply_of_an_earlier_term_is_ignored() -> None:
 
 
 def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
-    """The promotion of the new agent may fail, or come too late: the next renewal finds that it may write."""
+    """The new agent's promotion may fail or be late. The next renewal then finds the write lease."""
     database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, None)

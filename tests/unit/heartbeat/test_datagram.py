@@ -39,18 +39,20 @@ BACKUP = path_tag("backup")
 LAN = path_tag("ethernet")
 
 
-def codec(node: bytes, peer: bytes, incarnation: int = 1, key: bytes = b"k" * 32, cluster: bytes = b"c" * 8) -> Codec:
+def create_codec(
+    node: bytes, peer: bytes, incarnation: int = 1, key: bytes = b"k" * 32, cluster: bytes = b"c" * 8
+) -> Codec:
     return Codec(cluster, node, peer, {1: key}, 1, incarnation.to_bytes(8, "big"), Challenges())
 
 
-def greet(a: Codec, b: Codec) -> None:
-    """Exchange until both believe each other: two round trips at most."""
+def exchange_challenges(a: Codec, b: Codec) -> None:
+    """Exchange heartbeats until both codecs accept each other, in at most two round trips."""
     for _ in range(3):
-        b.decode(a.encode(beat(), SYNC, 1.0), SYNC, 1.0)
-        a.decode(b.encode(beat(), SYNC, 1.0), SYNC, 1.0)
+        b.decode(a.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0)
+        a.decode(b.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0)
 
 
-def beat(kind: MessageType = MessageType.BEAT) -> Heartbeat:
+def make_heartbeat(kind: MessageType = MessageType.BEAT) -> Heartbeat:
     return Heartbeat(
         kind,
         Role.ACTIVE,
@@ -100,107 +102,113 @@ beats = st.builds(
 
 @given(beats)
 def test_heartbeat_round_trips(sent: Heartbeat) -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
     heard = b.decode(a.encode(sent, SYNC, 2.0), SYNC, 2.0)
     assert isinstance(heard, Received)
     assert heard.beat == sent
 
 
 def test_unknown_health_cause_is_ignored() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
     known = Cause(CauseKind.DISK)
-    sent = replace(beat(), causes=frozenset({known, Cause(cast("CauseKind", 200))}))
+    sent = replace(make_heartbeat(), causes=frozenset({known, Cause(cast("CauseKind", 200))}))
     heard = b.decode(a.encode(sent, SYNC, 2.0), SYNC, 2.0)
     assert isinstance(heard, Received)
     assert heard.beat == replace(sent, causes=frozenset({known}))
 
 
 def test_echo_gives_the_send_time_of_the_echoed_message() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
-    b.decode(a.encode(beat(), SYNC, 2.0), SYNC, 2.5)
-    for now in (3.0, 9.0):  # however old it is by then
-        heard = a.decode(b.encode(beat(), SYNC, now), SYNC, now)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    b.decode(a.encode(make_heartbeat(), SYNC, 2.0), SYNC, 2.5)
+    for now in (3.0, 9.0):  # the age of the replayed datagram does not matter
+        heard = a.decode(b.encode(make_heartbeat(), SYNC, now), SYNC, now)
         assert isinstance(heard, Received)
         assert heard.echo_at == 2.0
-    other_path = a.decode(b.encode(beat(), LAN, 9.0), LAN, 9.0)
+    other_path = a.decode(b.encode(make_heartbeat(), LAN, 9.0), LAN, 9.0)
     assert isinstance(other_path, Received)
     assert other_path.echo_at is None
 
 
-def test_a_new_incarnation_must_answer_our_challenge() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    assert b.decode(a.encode(beat(), SYNC, 1.0), SYNC, 1.0) is DropReason.UNPROVEN
-    greet(a, b)
-    assert isinstance(b.decode(a.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+def test_restarted_peer_must_answer_a_challenge() -> None:
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    assert b.decode(a.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0) is DropReason.UNPROVEN
+    exchange_challenges(a, b)
+    assert isinstance(b.decode(a.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0), Received)
 
 
 def test_replay_is_refused_also_after_a_restart_of_either_side() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
     recorded = []
     for _ in range(5):
-        recorded.append(a.encode(beat(), SYNC, 1.0))
+        recorded.append(a.encode(make_heartbeat(), SYNC, 1.0))
         b.decode(recorded[-1], SYNC, 1.0)
-        a.decode(b.encode(beat(), SYNC, 1.0), SYNC, 1.0)
+        a.decode(b.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0)
     assert b.decode(recorded[-1], SYNC, 1.0) is DropReason.REPLAY
-    restarted_b = codec(B, A, incarnation=9)
+    restarted_b = create_codec(B, A, incarnation=9)
     assert all(restarted_b.decode(data, SYNC, 1.0) is DropReason.UNPROVEN for data in recorded)
-    restarted_a = codec(A, B, incarnation=5)
-    greet(restarted_a, b)
+    restarted_a = create_codec(A, B, incarnation=5)
+    exchange_challenges(restarted_a, b)
     assert all(b.decode(data, SYNC, 1.0) is DropReason.UNPROVEN for data in recorded)
-    assert isinstance(b.decode(restarted_a.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+    assert isinstance(b.decode(restarted_a.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0), Received)
 
 
-def test_a_datagram_counts_only_on_its_own_path() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
-    assert b.decode(a.encode(beat(), SYNC, 1.0), BACKUP, 1.0) is DropReason.STRANGER
+def test_datagram_is_accepted_only_on_the_path_it_was_sent_on() -> None:
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    assert b.decode(a.encode(make_heartbeat(), SYNC, 1.0), BACKUP, 1.0) is DropReason.STRANGER
 
 
 def test_datagram_with_a_wrong_identity_is_refused() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
-    assert b.decode(codec(A, B, cluster=b"x" * 8).encode(beat(), SYNC, 1), SYNC, 1) is DropReason.OTHER_CLUSTER
-    assert b.decode(codec(A, B, key=b"x" * 32).encode(beat(), SYNC, 1), SYNC, 1) is DropReason.BAD_SIGNATURE
-    assert b.decode(codec(b"\xcc" * 16, B).encode(beat(), SYNC, 1), SYNC, 1) is DropReason.STRANGER
-    assert isinstance(b.decode(codec(B, A, incarnation=77).encode(beat(), SYNC, 1), SYNC, 1), Clone)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    assert (
+        b.decode(create_codec(A, B, cluster=b"x" * 8).encode(make_heartbeat(), SYNC, 1), SYNC, 1)
+        is DropReason.OTHER_CLUSTER
+    )
+    assert (
+        b.decode(create_codec(A, B, key=b"x" * 32).encode(make_heartbeat(), SYNC, 1), SYNC, 1)
+        is DropReason.BAD_SIGNATURE
+    )
+    assert b.decode(create_codec(b"\xcc" * 16, B).encode(make_heartbeat(), SYNC, 1), SYNC, 1) is DropReason.STRANGER
+    assert isinstance(b.decode(create_codec(B, A, incarnation=77).encode(make_heartbeat(), SYNC, 1), SYNC, 1), Clone)
     assert b.counters["refused_clone"] == 1
     other_key = Codec(b"c" * 8, A, B, {2: b"k" * 32}, 2, b"i" * 8, Challenges())
-    assert b.decode(other_key.encode(beat(), SYNC, 1), SYNC, 1) is DropReason.UNKNOWN_KEY
+    assert b.decode(other_key.encode(make_heartbeat(), SYNC, 1), SYNC, 1) is DropReason.UNKNOWN_KEY
 
 
 def test_both_keys_verify_during_a_rotation() -> None:
     both = Codec(b"c" * 8, B, A, {2: b"n" * 32, 1: b"k" * 32}, 2, b"i" * 8, Challenges())
-    old = codec(A, B)
+    old = create_codec(A, B)
     old.keys[2] = b"n" * 32
-    greet(old, both)
-    assert isinstance(both.decode(old.encode(beat(), SYNC, 1), SYNC, 1), Received)
+    exchange_challenges(old, both)
+    assert isinstance(both.decode(old.encode(make_heartbeat(), SYNC, 1), SYNC, 1), Received)
 
 
 def test_round_trip_time_excludes_the_peers_delay() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
-    b.decode(a.encode(beat(), SYNC, 10.0), SYNC, 10.001)
-    answer = a.decode(b.encode(beat(), SYNC, 10.051), SYNC, 10.052)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    b.decode(a.encode(make_heartbeat(), SYNC, 10.0), SYNC, 10.001)
+    answer = a.decode(b.encode(make_heartbeat(), SYNC, 10.051), SYNC, 10.052)
     assert isinstance(answer, Received)
     assert answer.rtt_s == pytest.approx(0.002, abs=1e-5)
 
 
-def test_hostile_bytes_change_nothing_but_a_counter() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    greet(a, b)
-    good = a.encode(beat(), SYNC, 1.0)
+def test_malformed_datagrams_only_increment_a_drop_counter() -> None:
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    exchange_challenges(a, b)
+    good = a.encode(make_heartbeat(), SYNC, 1.0)
     dice = random.Random(1)
     tries = 20_000
     refused_before = sum(value for key, value in b.counters.items() if key.startswith("refused"))
@@ -222,14 +230,14 @@ def test_hostile_bytes_change_nothing_but_a_counter() -> None:
 
 
 def test_replay_on_one_path_does_not_block_the_challenge_on_another() -> None:
-    a = codec(A, B)
-    b = codec(B, A)
-    recorded = codec(A, B, incarnation=3).encode(beat(), SYNC, 1.0)
+    a = create_codec(A, B)
+    b = create_codec(B, A)
+    recorded = create_codec(A, B, incarnation=3).encode(make_heartbeat(), SYNC, 1.0)
     for _ in range(3):
-        a.decode(b.encode(beat(), BACKUP, 1.0), BACKUP, 1.0)
-        b.decode(a.encode(beat(), BACKUP, 1.0), BACKUP, 1.0)
-        b.decode(recorded, SYNC, 1.0)  # between any two of the peer's
-    assert isinstance(a.decode(b.encode(beat(), BACKUP, 1.0), BACKUP, 1.0), Received)
+        a.decode(b.encode(make_heartbeat(), BACKUP, 1.0), BACKUP, 1.0)
+        b.decode(a.encode(make_heartbeat(), BACKUP, 1.0), BACKUP, 1.0)
+        b.decode(recorded, SYNC, 1.0)  # the replay arrives between two heartbeats of the peer
+    assert isinstance(a.decode(b.encode(make_heartbeat(), BACKUP, 1.0), BACKUP, 1.0), Received)
 
 
 def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> Clone:
@@ -239,65 +247,67 @@ def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> Clone:
 
 
 def test_clones_detect_each_other() -> None:
-    original = codec(A, B)
-    copy = codec(A, B, incarnation=2)
-    first = heard_clone(copy, original.encode(beat(), LAN, 1.0))
+    original = create_codec(A, B)
+    copy = create_codec(A, B, incarnation=2)
+    first = heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0))
     assert not first.proven, "it may be a recording"
-    answer = heard_clone(original, copy.encode(beat(), LAN, 1.0, first.challenge))
+    answer = heard_clone(original, copy.encode(make_heartbeat(), LAN, 1.0, first.challenge))
     assert answer.proven
-    assert heard_clone(copy, original.encode(beat(), LAN, 1.0, answer.challenge)).proven
+    assert heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0, answer.challenge)).proven
 
 
 def test_replay_of_own_heartbeats_proves_no_clone() -> None:
-    """What was recorded of our own earlier run, and of a clone that has gone meanwhile, answers no challenge of now."""
-    earlier = codec(A, B)
-    peer = codec(B, A)
+    """Recorded heartbeats of an earlier run or a former clone cannot answer the current challenge."""
+    earlier = create_codec(A, B)
+    peer = create_codec(B, A)
     recorded = []
     for _ in range(5):
-        recorded.append(earlier.encode(beat(), LAN, 1.0))
+        recorded.append(earlier.encode(make_heartbeat(), LAN, 1.0))
         peer.decode(recorded[-1], LAN, 1.0)
-        earlier.decode(peer.encode(beat(), LAN, 1.0), LAN, 1.0)
-    restarted = codec(A, B, incarnation=2)
-    copy = codec(A, B, incarnation=3)
-    challenge = heard_clone(copy, restarted.encode(beat(), LAN, 1.0)).challenge
-    proof = copy.encode(beat(), LAN, 1.0, challenge)
+        earlier.decode(peer.encode(make_heartbeat(), LAN, 1.0), LAN, 1.0)
+    restarted = create_codec(A, B, incarnation=2)
+    copy = create_codec(A, B, incarnation=3)
+    challenge = heard_clone(copy, restarted.encode(make_heartbeat(), LAN, 1.0)).challenge
+    proof = copy.encode(make_heartbeat(), LAN, 1.0, challenge)
     assert heard_clone(restarted, proof).proven
     recorded.append(proof)
     for _ in range(3):
         assert not any(heard_clone(restarted, data).proven for data in recorded)
-    assert restarted.decode(restarted.encode(beat(), LAN, 1.0, challenge), LAN, 1.0) is DropReason.REPLAY
+    assert restarted.decode(restarted.encode(make_heartbeat(), LAN, 1.0, challenge), LAN, 1.0) is DropReason.REPLAY
 
 
-def test_a_clone_is_proven_on_the_path_of_its_answer_only() -> None:
-    original = codec(A, B)
-    copy = codec(A, B, incarnation=2)
-    challenge = heard_clone(copy, original.encode(beat(), LAN, 1.0)).challenge
-    assert not heard_clone(original, copy.encode(beat(), SYNC, 1.0, challenge)).proven
+def test_clone_is_confirmed_only_on_the_path_of_its_response() -> None:
+    original = create_codec(A, B)
+    copy = create_codec(A, B, incarnation=2)
+    challenge = heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0)).challenge
+    assert not heard_clone(original, copy.encode(make_heartbeat(), SYNC, 1.0, challenge)).proven
 
 
 def test_clone_detection_does_not_disturb_the_peer() -> None:
-    original = codec(A, B)
-    copy = codec(A, B, incarnation=2)
-    peer = codec(B, A)
-    greet(original, peer)
-    challenge = heard_clone(copy, original.encode(beat(), LAN, 1.0)).challenge
-    assert heard_clone(original, copy.encode(beat(), LAN, 1.0, challenge)).proven
-    assert isinstance(original.decode(peer.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
-    restarted = codec(B, A, incarnation=7)
-    greet(restarted, original)
-    assert isinstance(original.decode(restarted.encode(beat(), SYNC, 1.0), SYNC, 1.0), Received)
+    original = create_codec(A, B)
+    copy = create_codec(A, B, incarnation=2)
+    peer = create_codec(B, A)
+    exchange_challenges(original, peer)
+    challenge = heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0)).challenge
+    assert heard_clone(original, copy.encode(make_heartbeat(), LAN, 1.0, challenge)).proven
+    assert isinstance(original.decode(peer.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0), Received)
+    restarted = create_codec(B, A, incarnation=7)
+    exchange_challenges(restarted, original)
+    assert isinstance(original.decode(restarted.encode(make_heartbeat(), SYNC, 1.0), SYNC, 1.0), Received)
 
 
 @pytest.mark.parametrize(
     ("kind", "later_s", "stale"),
     [(MessageType.BEAT, 0.001, True), (MessageType.BEAT, 0.005, False), (MessageType.OFFER, 0.0, False)],
 )
-def test_message_over_two_paths_is_fresh_only_once(kind: MessageType, later_s: float, stale: bool) -> None:
-    a = codec(A, B)
-    b = codec(B, A, 2)
-    greet(a, b)
-    first = b.decode(a.encode(beat(), SYNC, 2.0), SYNC, 2.0)
-    second = b.decode(a.encode(beat(kind), LAN, 2.0), LAN, 2.0 + later_s)
+def test_message_received_on_two_paths_is_marked_stale_the_second_time(
+    kind: MessageType, later_s: float, stale: bool
+) -> None:
+    a = create_codec(A, B)
+    b = create_codec(B, A, 2)
+    exchange_challenges(a, b)
+    first = b.decode(a.encode(make_heartbeat(), SYNC, 2.0), SYNC, 2.0)
+    second = b.decode(a.encode(make_heartbeat(kind), LAN, 2.0), LAN, 2.0 + later_s)
     assert isinstance(first, Received)
     assert isinstance(second, Received)
     assert (first.stale, second.stale) == (False, stale)

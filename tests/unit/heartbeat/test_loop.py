@@ -36,28 +36,28 @@ def loop(notes: list[tuple[Any, ...]]) -> HeartbeatLoop:
     return HeartbeatLoop(writer, TermMemory(Path("/nowhere")), 5555)
 
 
-def direct(loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run what other threads ask for at once, on their own thread."""
+def run_calls_inline(loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the loop run each call at once, on the caller's thread."""
     monkeypatch.setattr(loop, "call", lambda work, timeout_s=5.0: work())
 
 
 def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The network changed while the gateway was about to leave: it must not find itself back in the cluster."""
-    direct(loop, monkeypatch)
+    """A network change just before the gateway leaves must not put it back into the cluster."""
+    run_calls_inline(loop, monkeypatch)
     applied: list[Any] = []
     monkeypatch.setattr(loop, "_apply", applied.append)
     old: Any = SimpleNamespace()
     loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
     with loop._applying:
-        thread = threading.Thread(target=loop._reapply, args=(old,))
+        thread = threading.Thread(target=loop._reapply_membership, args=(old,))
         thread.start()
         loop._runtime = None
     thread.join(60)
     assert not applied
     loop._runtime = SimpleNamespace(membership=old)  # type: ignore[assignment]
-    loop._reapply(old)
+    loop._reapply_membership(old)
     assert applied == [old]
 
 
@@ -66,7 +66,7 @@ def test_reference_is_probed_once_a_port_has_an_address_in_its_network(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch, there: bool
 ) -> None:
     """At boot DHCP may answer after the agent has begun."""
-    direct(loop, monkeypatch)
+    run_calls_inline(loop, monkeypatch)
     monkeypatch.setattr(heartbeat_loop, "ports_now", list)
     monkeypatch.setattr(
         topology, "reference_addresses", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {}
@@ -96,7 +96,7 @@ def test_settings_change_during_a_takeover_does_not_add_addresses_early(
 def test_failed_reapply_is_retried_and_logged_once(
     loop: HeartbeatLoop, notes: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    direct(loop, monkeypatch)
+    run_calls_inline(loop, monkeypatch)
 
     def fail(_membership: Any) -> None:
         raise NetworkError("There is no port lan0 on this gateway.", "")
@@ -106,7 +106,7 @@ def test_failed_reapply_is_retried_and_logged_once(
     loop._runtime = runtime
     for _ in range(3):
         runtime.stale = False
-        loop._reapply(runtime.membership)
+        loop._reapply_membership(runtime.membership)
         assert runtime.stale, "it is tried again"
     assert [note[0] for note in notes] == ["apply_failed"]
 
@@ -115,7 +115,7 @@ def test_failed_reapply_is_retried_and_logged_once(
 def test_a_failed_failover_says_whether_the_addresses_were_released(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch, role: Role, remedy: str
 ) -> None:
-    direct(loop, monkeypatch)
+    run_calls_inline(loop, monkeypatch)
     core = SimpleNamespace(active=SimpleNamespace(handover=None), role=role)
     failed = HandoverEnded(False, "gw-b did not take over in time", 0.5)
     loop._runtime = SimpleNamespace(core=core, dispatch=lambda _: loop._on_handover_ended(failed))  # type: ignore[assignment]
@@ -124,10 +124,10 @@ def test_a_failed_failover_says_whether_the_addresses_were_released(
     assert remedy in refusal.value.remedy
 
 
-def test_a_second_hand_over_is_refused_and_the_first_gets_its_result(
+def test_concurrent_handover_is_refused_and_the_first_gets_its_result(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    direct(loop, monkeypatch)
+    run_calls_inline(loop, monkeypatch)
     requested = threading.Event()
     active = SimpleNamespace(handover=None)
 
@@ -229,7 +229,7 @@ def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: py
     writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
 
     def event() -> None:
-        """There is always one more."""
+        """Queue another event, so that the flood never ends."""
         if not written.wait(0.001):
             writer.do(event)
 
@@ -248,7 +248,7 @@ def test_restarted_worker_is_read_although_its_descriptor_is_reused(
     loop._listen_to_workers()
     number = ours.detach()
     again, far = socket.socketpair()
-    os.dup2(again.fileno(), number)  # closes the one before, which leaves the poll unnoticed
+    os.dup2(again.fileno(), number)  # this closes the previous socket, which silently leaves the poll
     again.close()
     loop.services.fileno = lambda: number  # type: ignore[method-assign]
     loop._listen_to_workers()
@@ -259,10 +259,10 @@ def test_restarted_worker_is_read_although_its_descriptor_is_reused(
     os.close(number)
 
 
-def test_the_loop_is_woken_only_for_health_reports_that_matter(
+def test_loop_is_woken_only_for_health_reports_that_change_something(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    direct(loop, monkeypatch)
+    run_calls_inline(loop, monkeypatch)
     disk = Cause(CauseKind.DISK)
     health = Health()
     reports = []

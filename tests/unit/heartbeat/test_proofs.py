@@ -1,4 +1,4 @@
-"""What the heartbeats prove about the pair."""
+"""The readiness checks that follow from the heartbeats."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Path, Plan, Role, Start, Timing
-from flask_hsmx_cluster.core.heartbeat.proofs import pair_proofs
+from flask_hsmx_cluster.core.heartbeat.proofs import list_pair_proofs
 
 NOW = 1000.0
 
@@ -18,12 +18,14 @@ NOW = 1000.0
     [(NOW, []), (NOW - 10, ["unknown"]), (None, [])],
     ids=["heard", "wrong VLAN", "always isolated"],
 )
-def test_a_failover_is_unproven_when_the_guest_network_falls_silent(heard_at: float | None, states: list[str]) -> None:
+def test_failover_readiness_is_outdated_when_guest_network_heartbeats_stop(
+    heard_at: float | None, states: list[str]
+) -> None:
     paths = Path("sync", "sync", "sync0", True), Path("service", "service", "lan0")
     core = Core(Plan("a" * 32, "b" * 32, "gw-b", paths, ("lan0",), ("10.0.0.100",), Timing()), Start(hold_s=3), 0.0)
     core.health.causes.clear()
     core.peer = SimpleNamespace(role=Role.ACTIVE, maintenance=False, listening=False, causes=frozenset())
     core.peer_at = core.paths["sync"].heard_at = NOW
     core.paths["service"].heard_at = heard_at
-    evidence = [proof.evaluate("", NOW) for proof in pair_proofs(core, NOW)]
+    evidence = [proof.evaluate("", NOW) for proof in list_pair_proofs(core, NOW)]
     assert [line.state for line in evidence if line.key == "guest_link_lan0"] == states

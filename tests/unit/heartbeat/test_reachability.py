@@ -1,4 +1,4 @@
-"""What counts as "guests get no answer", and what does not."""
+"""Which ping and routing results count as a reachability fault."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_inte
 
 
 class Gateway:
-    """A runtime, with the wire and the kernel around it."""
+    """A runtime with a fake network and a fake kernel."""
 
     def __init__(self):
         self.runtime = runtime = runtime_of(core_at(0.0))
@@ -42,9 +42,9 @@ class Gateway:
             answers=lambda: {SHARED.interface.ip.packed} if self.answering else set(),
         )
         self.reachability = Reachability(Pinger(lambda: wire))
-        self.be(Role.PASSIVE, holds=True)
+        self.set_role(Role.PASSIVE, holds=True)
 
-    def be(self, role, **fields):
+    def set_role(self, role, **fields):
         core = self.core
         core.role = role
         core.renewed_at = 0.0
@@ -91,11 +91,11 @@ def test_address_that_never_answered_is_no_fault_and_is_pinged_rarely(gateway):
     assert len(gateway.asked) == 4
 
 
-def test_address_that_answered_here_must_also_answer_on_the_peer(gateway):
+def test_address_that_answered_pings_here_is_a_fault_if_silent_on_the_peer(gateway):
     gateway.answering = False
-    gateway.be(Role.ACTIVE, replies=True)
+    gateway.set_role(Role.ACTIVE, replies=True)
     gateway.tick(1)
-    gateway.be(Role.PASSIVE, holds=True)
+    gateway.set_role(Role.PASSIVE, holds=True)
     gateway.tick(6)
     assert gateway.port.mute
 
@@ -118,11 +118,12 @@ def test_unsent_pings_report_no_fault(gateway, lacks):
     [
         (lambda guest: KernelRoute(0), "discards them"),
         (lambda guest: KernelRoute(7), "sends them to another interface"),
-        (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),  # a part of the network lies elsewhere
+        # A part of the network is routed over another port.
+        (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),
     ],
 )
 def test_wrong_route_is_a_fault_when_seen_twice(gateway, route, said):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.route = route
     assert not gateway.tick(1)
     assert said in gateway.tick(1)
@@ -131,11 +132,11 @@ def test_wrong_route_is_a_fault_when_seen_twice(gateway, route, said):
 
 @pytest.mark.parametrize("cause_was_seen", [True, False])
 def test_a_passive_gateway_forgets_a_wrong_route_once_its_cause_is_gone(gateway, cause_was_seen):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.route = lambda guest: KernelRoute(7)
     gateway.diverted = cause_was_seen
     gateway.tick(2)
-    gateway.be(Role.PASSIVE, holds=True)
+    gateway.set_role(Role.PASSIVE, holds=True)
     assert "Found while this gateway was active" in gateway.tick(2)
     assert ("routing_lan0" in [alarm.key for alarm in gateway.reachability.alarms]) == cause_was_seen
     gateway.diverted = False
@@ -143,7 +144,7 @@ def test_a_passive_gateway_forgets_a_wrong_route_once_its_cause_is_gone(gateway,
 
 
 def test_second_port_in_the_same_network_causes_no_failover(gateway):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.runtime.reconciler.own.append(KernelAddress(3, "10.0.0.9", 24, None))
     gateway.route = lambda guest: KernelRoute(3)
     assert "another interface" in gateway.tick(2)
@@ -151,17 +152,17 @@ def test_second_port_in_the_same_network_causes_no_failover(gateway):
 
 
 def test_routing_fault_is_shown_until_the_gateway_serves_again(gateway):
-    gateway.be(Role.ACTIVE, mute=True)
+    gateway.set_role(Role.ACTIVE, mute=True)
     assert gateway.tick(1).startswith("A shared address on lan0 answers ARP, but")
-    gateway.be(Role.PASSIVE, holds=True)
+    gateway.set_role(Role.PASSIVE, holds=True)
     assert gateway.tick(60).startswith("Found while this gateway was active: A shared")
     assert gateway.core.health.is_recovering(Cause(CauseKind.UNREACHABLE)), "or it could never be tried"
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     assert not gateway.tick(1)
 
 
 def test_disabled_forwarding_is_a_fault_only_if_it_was_enabled(gateway):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     history = []
     for gateway.forwards in (False, True, False, True):
         history.append("does not forward" in gateway.tick(2))
@@ -176,10 +177,10 @@ def test_passive_gateway_warns_if_only_the_peer_forwards(gateway):
 
 
 @pytest.mark.parametrize(("device", "counts"), [(2, True), (9, False), (0, False)], ids=["shared", "PPPoE", "none"])
-def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, device, counts):
+def test_lost_default_route_is_a_fault_on_a_port_with_shared_addresses(gateway, device, counts):
     gateway.default = KernelRoute(device)
     gateway.tick(1)
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.default = KernelRoute(0)
     assert ("default route over lan0 is missing" in gateway.tick(2)) == bool(gateway.core.health.causes) == counts
 
@@ -188,24 +189,24 @@ def test_a_lost_default_route_counts_on_a_port_with_shared_addresses(gateway, de
     ("found", "severities"),
     [(KernelRoute(2, via=bytes([10, 0, 0, 9])), []), (KernelRoute(9), ["warning"]), (KernelRoute(0), ["critical"])],
 )
-def test_a_shared_route_is_compared_with_the_kernels_choice(gateway, found, severities):
+def test_shared_route_is_checked_against_the_kernels_route_lookup(gateway, found, severities):
     route = SharedRoute(ip_network("192.0.2.1/32"), ip_address("10.0.0.9"), SHARED.interface.ip, 2)
     gateway.runtime.lease.routes = [route]
     gateway.default = found
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.tick(4)
     assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
 
 
 def test_uplink_port_may_drop_pings(gateway):
     gateway.default = KernelRoute(2)
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.tick(1)
-    gateway.be(Role.ACTIVE, mute=True)
+    gateway.set_role(Role.ACTIVE, mute=True)
     assert not gateway.tick(5)
 
 
-def test_a_lost_own_address_is_shown_until_it_is_back(gateway):
+def test_lost_own_address_is_reported_until_it_is_restored(gateway):
     own = gateway.runtime.reconciler.own
     history = []
     for gateway.runtime.reconciler.own in (own, [], own):
@@ -230,11 +231,11 @@ def test_unwatched_port_without_carrier_is_a_fault(gateway):
 
 
 def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.tick(2)
     gateway.forwards = False
     gateway.tick(2)
-    gateway.be(Role.PASSIVE, holds=True)
+    gateway.set_role(Role.PASSIVE, holds=True)
     assert "Found while this gateway was active" in gateway.tick(2)
     gateway.forwards = True
     assert not gateway.tick(2)
@@ -242,7 +243,7 @@ def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
 
 @pytest.mark.parametrize(("guest", "moves"), [("10.0.0.200", True), ("10.0.0.7", False)])
 def test_overlapping_network_causes_a_failover_if_it_hides_guests(gateway, guest, moves):
-    gateway.be(Role.ACTIVE)
+    gateway.set_role(Role.ACTIVE)
     gateway.tick(1)
     reconciler = gateway.runtime.reconciler
     before = gateway.runtime.reconciler.own

@@ -55,7 +55,7 @@ SOURCE = IPv6Address("fe80::5")
 
 
 class Wire:
-    """Keeps what is sent: port's index, router lifetime, and the preferred lifetimes of its networks."""
+    """A fake socket that records the port index, router lifetime and prefix lifetimes of each advertisement."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[int, int, dict[str, int]]] = []
@@ -93,8 +93,8 @@ class Wire:
         return heard
 
 
-def port(index: int = 2, told: Advertisement = ADVERTISEMENT) -> AdvertisedPort:
-    return AdvertisedPort(told, SOURCE, index, f"lan{index}", index, MAC)
+def make_port(index: int = 2, advertisement: Advertisement = ADVERTISEMENT) -> AdvertisedPort:
+    return AdvertisedPort(advertisement, SOURCE, index, f"lan{index}", index, MAC)
 
 
 @pytest.fixture
@@ -104,8 +104,8 @@ def forwarding(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return answer
 
 
-def run(advertiser: Advertiser, now: float, until: float) -> list[float]:
-    """Let the loop turn whenever something is due; return when it was."""
+def run_advertiser(advertiser: Advertiser, now: float, until: float) -> list[float]:
+    """Step the advertiser whenever it is due, and return the times of the steps."""
     times = []
     while (due := advertiser.due) <= until:
         now = max(now, due)
@@ -114,7 +114,7 @@ def run(advertiser: Advertiser, now: float, until: float) -> list[float]:
     return times
 
 
-# Bytes
+# Packet format
 
 
 def test_advertisement_parses_in_scapy() -> None:
@@ -175,7 +175,7 @@ def test_advertisement_from_a_non_link_local_source_is_ignored() -> None:
     assert parse(bytes((133, 0)) + bytes(6), "::", 2) == Solicitation(2)
 
 
-# From settings
+# Advertisements built from the settings
 
 
 def test_networks_of_a_port_share_one_advertisement() -> None:
@@ -199,19 +199,21 @@ def test_networks_of_a_port_share_one_advertisement() -> None:
         if planned.address.is_link_local
     }
     assert link_local == {name: virtual_link_local(GOOD.cluster_id, name) for name in ("lan0", "lan1", "lan2")}
-    assert all(not one.address.is_link_local for some in topology.watched_addresses(settings).values() for one in some)
+    assert all(
+        not address.address.is_link_local for some in topology.watched_addresses(settings).values() for address in some
+    )
 
 
-# When
+# Timing
 
 
-def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(forwarding: SimpleNamespace) -> None:
+def test_new_active_gateway_advertises_at_once_and_then_at_longer_intervals(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port()}, wire)
+    advertiser = Advertiser({"lan2": make_port()}, wire)
     assert wire.listens == [2]
     assert advertiser.due == NEVER
     advertiser.start(1000.0)
-    times = run(advertiser, 1000.0, 1000.0 + 10 * MAX_INTERVAL_S)
+    times = run_advertiser(advertiser, 1000.0, 1000.0 + 10 * MAX_INTERVAL_S)
     assert times[:INITIAL_COUNT] == [1000.0 + at * INITIAL_INTERVAL_S for at in range(INITIAL_COUNT)]
     gaps = [later - earlier for earlier, later in zip(times[INITIAL_COUNT - 1 :], times[INITIAL_COUNT:], strict=False)]
     assert gaps
@@ -223,21 +225,21 @@ def test_the_new_active_gateway_advertises_at_once_and_then_ever_more_rarely(for
 @pytest.mark.parametrize("after", [0.0, 1.0, 2.9, 100.0])
 def test_solicitations_are_answered_soon_and_rate_limited(forwarding: SimpleNamespace, after: float) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port(), "lan3": port(3)}, wire)
+    advertiser = Advertiser({"lan2": make_port(), "lan3": make_port(3)}, wire)
     advertiser.start(1000.0)
-    last = run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)[-1]
+    last = run_advertiser(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)[-1]
     wire.sent.clear()
-    for at in range(50):  # a whole school class
+    for at in range(50):  # many guests solicit at once
         wire.heard = [Solicitation(2), Solicitation(9)]
         advertiser.receive(last + after + at / 1000)
-    (answered,) = run(advertiser, last + after, last + after + MIN_INTERVAL_S / 2)
+    (answered,) = run_advertiser(advertiser, last + after, last + after + MIN_INTERVAL_S / 2)
     assert [index for index, _lifetime, _networks in wire.sent] == [2]
     assert max(after, MIN_GAP_S) <= answered - last <= max(after + 0.05 + MAX_ANSWER_DELAY_S, MIN_GAP_S)
 
 
 def test_passive_gateway_ignores_solicitations(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port()}, wire)
+    advertiser = Advertiser({"lan2": make_port()}, wire)
     wire.heard = [Solicitation(2)]
     advertiser.receive(1000.0)
     assert advertiser.due == NEVER
@@ -253,18 +255,18 @@ def test_passive_gateway_ignores_solicitations(forwarding: SimpleNamespace) -> N
 
 def test_many_ports_are_served_over_several_loop_turns(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({f"lan{at}": port(at) for at in range(100)}, wire)
+    advertiser = Advertiser({f"lan{at}": make_port(at) for at in range(100)}, wire)
     advertiser.start(1000.0)
     advertiser.step(1000.0)
     assert len(wire.sent) == PORTS_PER_TURN
     assert advertiser.due == 1000.0
-    run(advertiser, 1000.0, 1001.0)
+    run_advertiser(advertiser, 1000.0, 1001.0)
     assert [index for index, *_rest in wire.sent] == list(range(100))
 
 
 def test_router_lifetime_is_zero_without_forwarding(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port()}, wire)
+    advertiser = Advertiser({"lan2": make_port()}, wire)
     forwarding.on = False
     advertiser.start(1000.0)
     advertiser.step(1000.0)
@@ -275,7 +277,7 @@ def test_router_lifetime_is_zero_without_forwarding(forwarding: SimpleNamespace)
 
 def test_failed_send_is_retried_and_raises_an_alarm(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port()}, wire)
+    advertiser = Advertiser({"lan2": make_port()}, wire)
     wire.problem = "Network is down"
     advertiser.start(1000.0)
     advertiser.step(1000.0)
@@ -289,20 +291,20 @@ def test_failed_send_is_retried_and_raises_an_alarm(forwarding: SimpleNamespace)
     assert (reported["since_s"], reported["last_s"], reported["networks"]) == (2.0, 2.0, ["2001:db8:5::/64"])
 
 
-# The last word
+# Withdrawal
 
 
-def active(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
+def start_advertiser(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
     advertiser = Advertiser({name.device: name for name in ports}, wire)
     advertiser.start(1000.0)
-    run(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)
+    run_advertiser(advertiser, 1000.0, 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S)
     wire.sent.clear()
     return advertiser
 
 
 def test_handover_does_not_withdraw_the_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = active(wire, port())
+    advertiser = start_advertiser(wire, make_port())
     advertiser.stop()
     advertiser.withdraw_router()
     assert not wire.sent
@@ -310,7 +312,7 @@ def test_handover_does_not_withdraw_the_router(forwarding: SimpleNamespace) -> N
 
 def test_shutdown_without_a_peer_withdraws_the_router_but_no_prefix(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = active(wire, port(), port(3))
+    advertiser = start_advertiser(wire, make_port(), make_port(3))
     advertiser.withdraw_router()
     assert wire.sent == [(2, 0, {}), (3, 0, {})]
     assert advertiser.due == NEVER
@@ -324,7 +326,7 @@ def test_shutdown_withdraws_the_router_only_if_the_peer_is_silent(
     wire = Wire()
     core = core_at(1000.0)
     runtime = runtime_of(core)
-    runtime.advertiser = active(wire, port())
+    runtime.advertiser = start_advertiser(wire, make_port())
     core.peer_at = None if heard_s is None else 2000.0 - heard_s
     runtime.withdraw_router_if_alone()
     assert bool(wire.sent) is leaves
@@ -333,32 +335,32 @@ def test_shutdown_withdraws_the_router_only_if_the_peer_is_silent(
 def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     both = replace(ADVERTISEMENT, prefixes=(*ADVERTISEMENT.prefixes, Prefix(STAFF, True)))
-    former = active(wire, port(2), port(3), port(4, both))
+    former = start_advertiser(wire, make_port(2), make_port(3), make_port(4, both))
     now = 1000.0 + INITIAL_COUNT * INITIAL_INTERVAL_S
     last_words = wire.sent
     wire = Wire()
-    advertiser = Advertiser({"lan2": port(2), "lan4": port(4), "lan5": port(5)}, wire)
+    advertiser = Advertiser({"lan2": make_port(2), "lan4": make_port(4), "lan5": make_port(5)}, wire)
     advertiser.continue_from(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
-    run(advertiser, now, now + INITIAL_COUNT * INITIAL_INTERVAL_S)
+    run_advertiser(advertiser, now, now + INITIAL_COUNT * INITIAL_INTERVAL_S)
     lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S, "2001:db8:6::": 0})
     lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})
     assert sorted(wire.sent, key=str) == [lan4] * INITIAL_COUNT + [lan5] * INITIAL_COUNT, "lan2 goes on as it was"
     wire.sent.clear()
-    run(advertiser, now, now + 2 * MAX_INTERVAL_S)
+    run_advertiser(advertiser, now, now + 2 * MAX_INTERVAL_S)
     assert {str(networks) for index, _lifetime, networks in wire.sent if index == 4} == {str(lan5[2])}, "told"
 
 
 def test_removing_the_last_network_withdraws_the_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    Advertiser({}, None).continue_from(active(wire, port()), 1100.0)
+    Advertiser({}, None).continue_from(start_advertiser(wire, make_port()), 1100.0)
     assert wire.sent == [(2, 0, {"2001:db8:5::": 0})]
 
 
 def test_settings_change_on_a_passive_gateway_sends_nothing(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({}, wire)
-    advertiser.continue_from(Advertiser({"lan2": port()}, wire), 1000.0)
+    advertiser.continue_from(Advertiser({"lan2": make_port()}, wire), 1000.0)
     assert not wire.sent
 
 
@@ -367,7 +369,7 @@ def test_settings_change_on_a_passive_gateway_sends_nothing(forwarding: SimpleNa
 
 def test_other_router_raises_an_alarm_until_it_expires(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    advertiser = Advertiser({"lan2": port()}, wire)
+    advertiser = Advertiser({"lan2": make_port()}, wire)
 
     def hear(address: str, lifetime_s: int, now: float) -> None:
         wire.heard = [OtherRouter(2, address, lifetime_s), OtherRouter(9, address, lifetime_s)]

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Path, Phase
 from flask_hsmx_cluster.core.heartbeat import announcements, transport
 from flask_hsmx_cluster.core.heartbeat.announcements import Announcer, FrameCache, PortFrames
 from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, path_tag
-from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, udp_paths
+from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, create_udp_paths
 from flask_hsmx_cluster.core.heartbeat.topology import UdpPlan
 from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEnds
 from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient, ServicesClient
@@ -104,7 +104,7 @@ def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRunt
     )
 
 
-def frames(references: int = 0) -> dict[str, PortFrames]:
+def make_frames(references: int = 0) -> dict[str, PortFrames]:
     return {"lan0": PortFrames([Frames((b"announcement",), b"probe")], [b"probe"], [b"reference"] * references)}
 
 
@@ -115,11 +115,11 @@ def tick(runtime: NodeRuntime, clock: Clock, seconds: int) -> None:
 
 
 def test_settings_change_does_not_mark_an_answering_reference_as_failed(clock: Clock) -> None:
-    """A runtime that is installed later than the core began has heard no reference yet: it asks first."""
+    """A new runtime has not heard any reference address yet, so it must probe before it reports a fault."""
     core = core_at(clock.now)
     clock.now += 100
     runtime = runtime_of(core, frozenset({"10.0.0.254"}))
-    runtime.set_frames(frames(1))
+    runtime.set_frames(make_frames(1))
     tick(runtime, clock, int(REFERENCE_TIMEOUT_S) - 1)
     assert NO_REFERENCE not in core.health.causes
     tick(runtime, clock, 3)
@@ -130,7 +130,7 @@ def test_removed_reference_is_no_longer_a_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     core.health.report(NO_REFERENCE, True, clock.now)
     runtime = runtime_of(core)
-    runtime.set_frames(frames())
+    runtime.set_frames(make_frames())
     tick(runtime, clock, 8)
     assert NO_REFERENCE not in core.health.causes
 
@@ -140,7 +140,7 @@ ROUTER = "203.0.113.254"
 
 
 def test_reference_is_probed_on_a_port_without_shared_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The upstream router: towards it a gateway has its own address only, be it from DHCP."""
+    """The port to the upstream router has only the gateway's own address, possibly from DHCP."""
     built = Frames((), b"probe")
     monkeypatch.setattr(announcements, "build_frames", lambda requests: [built for _ in requests])
     settings = replace(GOOD, advanced=Advanced(references=(ip_address(ROUTER),)))
@@ -164,7 +164,7 @@ def test_dead_upstream_router_is_a_health_fault(clock: Clock) -> None:
         receive=lambda: answers.pop() if answers else [], send=lambda frame: probes.append(frame) is None
     )
     runtime.reference_ports = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
-    runtime.set_frames({**frames(), "wan0": PortFrames(references=[b"who has it?"])})
+    runtime.set_frames({**make_frames(), "wan0": PortFrames(references=[b"who has it?"])})
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
         tick(runtime, clock, 1)
@@ -180,31 +180,31 @@ def test_reference_outside_all_own_networks_is_a_health_fault(clock: Clock) -> N
     tick(runtime, clock, 20)
     assert NO_REFERENCE not in core.health.causes, "the questions are not built yet"
     assert not runtime.references_unprobed, "the questions are not built yet"
-    runtime.set_frames(frames())
+    runtime.set_frames(make_frames())
     tick(runtime, clock, 1)
     assert NO_REFERENCE in core.health.causes
     assert runtime.references_unprobed
 
 
-def link(index: int, flags: int, family: int = 0) -> memoryview:
+def make_link_message(index: int, flags: int, family: int = 0) -> memoryview:
     return memoryview(struct.pack("=BxHiII", family, 1, index, flags, 0))
 
 
 def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> None:
     core = core_at(clock.now)
     runtime = runtime_of(core)
-    runtime.handle_netlink([(RTM_NEWLINK, 1, link(2, 0x10001))])
+    runtime.handle_netlink([(RTM_NEWLINK, 1, make_link_message(2, 0x10001))])
     assert core.ports["lan0"].carrier
-    runtime.handle_netlink([(RTM_DELLINK, 2, link(2, 0x10001, family=7))])
+    runtime.handle_netlink([(RTM_DELLINK, 2, make_link_message(2, 0x10001, family=7))])
     assert core.ports["lan0"].carrier
     assert not runtime.stale
-    runtime.handle_netlink([(RTM_DELLINK, 3, link(2, 0))])
+    runtime.handle_netlink([(RTM_DELLINK, 3, make_link_message(2, 0))])
     assert not core.ports["lan0"].carrier
     assert runtime.stale
 
 
-def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
-    """The frames come a little after the runtime: until then nobody has been asked for the address."""
+def test_peer_silence_causes_no_claim_before_the_probe_frames_are_built(clock: Clock) -> None:
+    """The probe frames are built after the runtime starts. Until then no probe was sent."""
     core = core_at(clock.now)
     runtime = runtime_of(core)
     runtime.dispatch(events.Carrier("lan0", True))
@@ -214,7 +214,7 @@ def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
         runtime.perform(core.wake(clock.now))
     assert core.role is Role.PASSIVE
     assert core.phase is Phase.WAITING
-    runtime.set_frames(frames())
+    runtime.set_frames(make_frames())
     for _ in range(100):
         clock.now += 0.01
         runtime.perform(core.wake(clock.now))
@@ -222,7 +222,7 @@ def test_silence_is_no_proof_before_the_probes_are_built(clock: Clock) -> None:
 
 
 class Wire:
-    """A LAN with two agents of one identity: what one sends to the group, the other hears."""
+    """A LAN with two cloned agents, each of which receives the other's multicast frames."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[bytes, bytes | None]] = []
@@ -232,7 +232,7 @@ class Wire:
         return True
 
 
-def twin(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
+def create_clone(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     core = core_at(clock.now)
     runtime = runtime_of(core)
     wire = Wire()
@@ -247,8 +247,8 @@ def twin(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     return runtime, wire
 
 
-def hear(runtime: NodeRuntime, wire: Wire) -> None:
-    """Take everything that a wire has brought to the group; what goes to the peer's MAC does not get here."""
+def deliver_multicast_frames(runtime: NodeRuntime, wire: Wire) -> None:
+    """Deliver a wire's multicast frames to a runtime. Unicast frames to the peer are not delivered."""
     path = runtime.ethernet["lan0"]
     for data, to in wire.sent:
         if to is None:
@@ -257,13 +257,13 @@ def hear(runtime: NodeRuntime, wire: Wire) -> None:
 
 
 def test_clones_detect_each_other_while_they_unicast_to_the_peer(clock: Clock) -> None:
-    (first, from_one) = twin(clock, 1)
-    (copy, from_copy) = twin(clock, 2)
+    (first, from_one) = create_clone(clock, 1)
+    (copy, from_copy) = create_clone(clock, 2)
     for _ in range(50):
         clock.now += 0.1
         for runtime, wire in ((first, from_copy), (copy, from_one)):
             runtime.perform(runtime.core.wake(clock.now))
-            hear(runtime, wire)
+            deliver_multicast_frames(runtime, wire)
     assert first.core.is_clone_alive()
     assert copy.core.is_clone_alive()
     assert first.core.role is Role.PASSIVE
@@ -271,8 +271,8 @@ def test_clones_detect_each_other_while_they_unicast_to_the_peer(clock: Clock) -
 
 
 def test_replayed_heartbeat_gets_rate_limited_answers_and_blocks_no_failover(clock: Clock) -> None:
-    runtime, wire = twin(clock, 1)
-    earlier, recorded = twin(clock, 2)
+    runtime, wire = create_clone(clock, 1)
+    earlier, recorded = create_clone(clock, 2)
     earlier.perform(earlier.core.wake(clock.now))
     data, _ = recorded.sent[0]
     wire.sent.clear()
@@ -284,8 +284,8 @@ def test_replayed_heartbeat_gets_rate_limited_answers_and_blocks_no_failover(clo
     assert not runtime.core.is_clone_alive()
 
 
-def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
-    """Hand a runtime one frame, and return what the core is told of it."""
+def events_for_frame(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
+    """Pass one frame to a runtime, and return the events that the core receives."""
     handled: list[events.Event] = []
     runtime.dispatch = handled.append  # type: ignore[method-assign]
     runtime.watched["lan0"].wire = SimpleNamespace(receive=lambda: [frame])  # type: ignore[assignment]
@@ -293,17 +293,21 @@ def seen(runtime: NodeRuntime, frame: AddressClaim) -> list[events.Event]:
     return handled
 
 
-def test_aliases_are_no_evidence_but_their_conflicts_are_detected(clock: Clock) -> None:
+def test_aliases_do_not_prove_peer_liveness_but_their_conflicts_are_detected(clock: Clock) -> None:
     runtime = runtime_of(core_at(clock.now))
     port = runtime.watched["lan0"]
     port.shared = frozenset({"10.0.0.100", "10.0.0.7"})
-    assert seen(runtime, AddressClaim(PEER_MAC, "10.0.0.100")) == [events.AddressSeen("lan0", PEER_MAC, "10.0.0.100")]
-    assert seen(runtime, AddressClaim(PEER_MAC, "10.0.0.7")) == []
+    assert events_for_frame(runtime, AddressClaim(PEER_MAC, "10.0.0.100")) == [
+        events.AddressSeen("lan0", PEER_MAC, "10.0.0.100")
+    ]
+    assert events_for_frame(runtime, AddressClaim(PEER_MAC, "10.0.0.7")) == []
     stranger = b"\2\0\0\0\0\x77"
-    assert seen(runtime, AddressClaim(stranger, "10.0.0.7")) == [events.AddressSeen("lan0", stranger, "10.0.0.7")]
+    assert events_for_frame(runtime, AddressClaim(stranger, "10.0.0.7")) == [
+        events.AddressSeen("lan0", stranger, "10.0.0.7")
+    ]
 
 
-def address(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]:
+def make_address_message(kind: int, text: str, index: int = 2) -> tuple[int, int, memoryview]:
     packed = bytes(int(part) for part in text.split("."))
     body = struct.pack("=BBBBI", 2, 24, 0, 0, index) + struct.pack("=HH", 8, 2) + packed
     return (kind, 0, memoryview(body))
@@ -320,9 +324,9 @@ def test_many_address_events_cause_one_reconciliation(clock: Clock, active: bool
     looks: list[int] = []
     runtime.reconcile = lambda: looks.append(1)  # type: ignore[method-assign]
     malformed = (wrong, 0, memoryview(bytes(8)))
-    runtime.handle_netlink([address(wrong, "10.99.0.1"), malformed])
+    runtime.handle_netlink([make_address_message(wrong, "10.99.0.1"), malformed])
     assert looks == []
-    runtime.handle_netlink([address(wrong, f"10.50.0.{at}") for at in range(200)])
+    runtime.handle_netlink([make_address_message(wrong, f"10.50.0.{at}") for at in range(200)])
     assert looks == [1]
 
 
@@ -330,9 +334,9 @@ def test_changed_link_uses_old_and_new_addresses_until_the_peer_switches(clock: 
     before = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
     after = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
     runtime = runtime_of(core_at(clock.now))
-    runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, before)], None)
+    runtime.udp, runtime.former = create_udp_paths([UdpPlan("sync", 1, before)], None)
     assert runtime.former == {}
-    runtime.udp, runtime.former = udp_paths([UdpPlan("sync", 1, after)], runtime)
+    runtime.udp, runtime.former = create_udp_paths([UdpPlan("sync", 1, after)], runtime)
     assert runtime.former["sync"].ends == before, "what the other gateway has may be a moment behind"
     heard: list[str] = []
     runtime._accept_datagram = lambda name, tag, data: heard.append(name) is None  # type: ignore[method-assign]
@@ -345,15 +349,15 @@ def test_changed_link_uses_old_and_new_addresses_until_the_peer_switches(clock: 
     runtime.receive_udp(runtime.former["sync"])
     assert not runtime.former["sync"].quiet, "it went back: its disk was full"
     runtime.receive_udp(runtime.udp["sync"])
-    back, former = udp_paths([UdpPlan("sync", 1, before)], runtime)
+    back, former = create_udp_paths([UdpPlan("sync", 1, before)], runtime)
     assert (back["sync"].ends, former["sync"].ends) == (before, after), "the one over which it is heard"
-    assert udp_paths([UdpPlan("sync", 1, after)], runtime)[1] == {}
+    assert create_udp_paths([UdpPlan("sync", 1, after)], runtime)[1] == {}
 
 
 def test_former_link_addresses_come_from_the_peers_applied_settings(clock: Clock) -> None:
     here = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
     peer_ends = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
-    _paths, former = udp_paths([UdpPlan("sync", 1, here, peer_ends)], None)
+    _paths, former = create_udp_paths([UdpPlan("sync", 1, here, peer_ends)], None)
     assert former["sync"].ends == peer_ends
     assert former["sync"].name == "sync"
     assert former["sync"].tag == 1

@@ -1,4 +1,4 @@
-"""What the loop's thread waits for."""
+"""The loop's selector: descriptors, and calls from other threads."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ def poll() -> Selector:
     return Selector()
 
 
-def turn(poll: Selector, timeout_s: float = 5.0) -> int:
-    """Wait, read and carry out; return how many readers there were."""
+def run_one_turn(poll: Selector, timeout_s: float = 5.0) -> int:
+    """Run one turn of the selector, and return the number of ready readers."""
     ready = poll.wait(timeout_s)
     for reader in ready:
         reader()
@@ -31,7 +31,7 @@ def test_timed_out_call_is_not_run_later(poll: Selector) -> None:
     done: list[int] = []
     with pytest.raises(TimeoutError):
         poll.call(lambda: done.append(1), timeout_s=0.01)
-    turn(poll)
+    run_one_turn(poll)
     assert not done
 
 
@@ -47,7 +47,7 @@ def test_call_returns_its_result_or_raises_its_exception(poll: Selector) -> None
     other = threading.Thread(target=ask)
     other.start()
     while other.is_alive():
-        turn(poll, 0.1)
+        run_one_turn(poll, 0.1)
     assert results == [7, "raised"]
 
 
@@ -74,14 +74,14 @@ def test_many_calls_do_not_starve_the_readers(poll: Selector) -> None:
         with pytest.raises(TimeoutError):
             poll.call(lambda: None, timeout_s=0)
         poll._calls[-1] = (lambda number=number: done.append(number), type(poll._calls[-1][1])())  # type: ignore[misc]
-    turn(poll)
+    run_one_turn(poll)
     assert len(done) == CALLS_PER_TURN
-    assert turn(poll) == 1, "the rest ends the next wait at once"
+    assert run_one_turn(poll) == 1, "the rest ends the next wait at once"
     assert len(done) == CALLS_PER_TURN + 1, "the rest ends the next wait at once"
 
 
 def test_wait_interrupted_by_a_stop_signal_still_returns_ready_readers(poll: Selector) -> None:
-    """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (``stalls``)."""
+    """An interrupted poll that has timed out returns nothing, although messages wait (``stalls``)."""
     answers: list[list[tuple[int, int]]] = [[], [(7, 1)]]
     read: list[int] = []
     poll._epoll = SimpleNamespace(poll=lambda _timeout, _most: answers.pop(0))  # type: ignore[assignment]

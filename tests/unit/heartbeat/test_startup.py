@@ -22,39 +22,39 @@ def memory(tmp_path: Path) -> TermMemory:
     return TermMemory(tmp_path / "term")
 
 
-def of(term: int, asked: bool = False) -> ActiveTerm:
+def make_term(term: int, asked: bool = False) -> ActiveTerm:
     return ActiveTerm(term, "node", "cluster", asked)
 
 
-def recalled(memory: TermMemory) -> ActiveTerm | None:
+def recall_term(memory: TermMemory) -> ActiveTerm | None:
     return memory.recall("node", "cluster")
 
 
-def test_one_term_is_remembered_until_it_is_forgotten(memory: TermMemory) -> None:
-    assert recalled(memory) is None
-    memory.remember(of(7))
-    memory.remember(of(9, asked=True))
-    assert recalled(TermMemory(memory.path)) == of(9, asked=True)
+def test_term_memory_keeps_the_last_term_until_it_is_cleared(memory: TermMemory) -> None:
+    assert recall_term(memory) is None
+    memory.remember(make_term(7))
+    memory.remember(make_term(9, asked=True))
+    assert recall_term(TermMemory(memory.path)) == make_term(9, asked=True)
     assert [path.name for path in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
     memory.forget()
     memory.forget()
-    assert recalled(memory) is None
+    assert recall_term(memory) is None
 
 
 def test_term_of_another_boot_is_ignored(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.remember(of(7))
+    memory.remember(make_term(7))
     monkeypatch.setattr(startup, "machine_boot_id", lambda: "another boot")
-    assert recalled(TermMemory(memory.path)) is None
+    assert recall_term(TermMemory(memory.path)) is None
 
 
 def test_term_of_another_cluster_or_node_is_ignored(memory: TermMemory) -> None:
-    memory.remember(of(7))
+    memory.remember(make_term(7))
     assert memory.recall("node", "another") is memory.recall("another", "cluster") is None
-    assert recalled(memory) == of(7)
+    assert recall_term(memory) == make_term(7)
 
 
-def sound(**other: object) -> str:
-    return json.dumps({**asdict(of(7)), "boot_id": machine_boot_id(), **other})
+def make_term_json(**other: object) -> str:
+    return json.dumps({**asdict(make_term(7)), "boot_id": machine_boot_id(), **other})
 
 
 @pytest.mark.parametrize(
@@ -66,36 +66,36 @@ def sound(**other: object) -> str:
         "{",
         "\0" * 300,
         "[" * 200,
-        sound()[:-1],
-        sound(term=0),
-        sound(term=-1),
-        sound(term=MAX_TERM + 1),
-        sound(term=True),
-        sound(term=7.0),
-        sound(term="7"),
-        sound(asked=1),
-        sound(boot_id=""),
+        make_term_json()[:-1],
+        make_term_json(term=0),
+        make_term_json(term=-1),
+        make_term_json(term=MAX_TERM + 1),
+        make_term_json(term=True),
+        make_term_json(term=7.0),
+        make_term_json(term="7"),
+        make_term_json(asked=1),
+        make_term_json(boot_id=""),
     ],
 )
 def test_malformed_term_file_is_ignored(memory: TermMemory, written: str) -> None:
     memory.path.write_text(written)
-    assert recalled(memory) is None
+    assert recall_term(memory) is None
 
 
 def test_failed_write_removes_the_earlier_term(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.remember(of(7))
+    memory.remember(make_term(7))
     memory.path.with_suffix(".new").mkdir()
     with pytest.raises(OSError):
-        memory.remember(of(8))
-    assert recalled(memory) is None
+        memory.remember(make_term(8))
+    assert recall_term(memory) is None
 
 
 def test_full_shared_memory_leaves_no_term_file(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.remember(of(7))
+    memory.remember(make_term(7))
     with monkeypatch.context() as full:
         full.setattr(Path, "replace", lambda *_: (_ for _ in ()).throw(OSError(28, "No space left on device")))
         with pytest.raises(OSError):
-            memory.remember(of(8))
+            memory.remember(make_term(8))
     assert list(memory.path.parent.iterdir()) == []
 
 
@@ -118,9 +118,9 @@ def gateway(place: Path, name: str = "a") -> Path:
 def test_gateways_on_one_machine_have_separate_term_files(tmp_path: Path, shared: Path) -> None:
     here = gateway(tmp_path)
     second = gateway(tmp_path, "b")
-    TermMemory.of(here).remember(of(7))
-    assert recalled(TermMemory.of(here)) == of(7)
-    assert recalled(TermMemory.of(second)) is None
+    TermMemory.of(here).remember(make_term(7))
+    assert recall_term(TermMemory.of(here)) == make_term(7)
+    assert recall_term(TermMemory.of(second)) is None
     assert [path.stat().st_mode & 0o777 for path in shared.iterdir()] == [0o700, 0o700]
 
 
@@ -128,23 +128,23 @@ def test_shared_memory_directory_name_is_unpredictable(tmp_path: Path, shared: P
     names = set()
     for _ in range(2):
         state = gateway(tmp_path)
-        TermMemory.of(state).remember(of(7))
+        TermMemory.of(state).remember(make_term(7))
         names |= {path.name for path in shared.iterdir()}
         shutil.rmtree(state)
     assert len(names) == 2
 
 
-def by_anybody(path: Path) -> None:
+def create_world_writable_directory(path: Path) -> None:
     path.mkdir()
     path.chmod(0o777)
 
 
-def by_a_user(path: Path) -> None:
+def create_directory_of_other_user(path: Path) -> None:
     path.mkdir(0o700)
     os.chown(path, 12345, -1)
 
 
-def by_a_link(path: Path) -> None:
+def create_symlinked_directory(path: Path) -> None:
     (path.parent / "elsewhere").mkdir(0o700)
     path.symlink_to("elsewhere")
 
@@ -152,23 +152,26 @@ def by_a_link(path: Path) -> None:
 @pytest.mark.parametrize(
     "taken",
     [
-        by_anybody,
-        by_a_link,
+        create_world_writable_directory,
+        create_symlinked_directory,
         Path.touch,
-        pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away")),
+        pytest.param(
+            create_directory_of_other_user,
+            marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away"),
+        ),
     ],
 )
 def test_directory_taken_by_another_user_is_not_used(
     tmp_path: Path, shared: Path, taken: Callable[[Path], None]
 ) -> None:
-    """Since the machine ran last everybody can know the name."""
+    """After a reboot, any user may know the directory's previous name."""
     state = gateway(tmp_path)
-    TermMemory.of(state).remember(of(6))
+    TermMemory.of(state).remember(make_term(6))
     [known] = shared.iterdir()
     shutil.rmtree(known) if known.is_dir() else known.unlink()
     taken(known)
-    TermMemory.of(state).remember(of(7))
-    assert recalled(TermMemory.of(state)) == of(7)
+    TermMemory.of(state).remember(make_term(7))
+    assert recall_term(TermMemory.of(state)) == make_term(7)
     assert not known.is_dir() or list(known.iterdir()) == []
 
 
@@ -176,7 +179,7 @@ def test_an_agent_without_shared_memory_starts(tmp_path: Path, shared: Path, cap
     shared.rmdir()
     memory = TermMemory.of(gateway(tmp_path))
     assert "will release the virtual IPs" in caplog.text
-    assert recalled(memory) is None
+    assert recall_term(memory) is None
     memory.forget()
     with pytest.raises(OSError):
-        memory.remember(of(7))
+        memory.remember(make_term(7))

@@ -1,4 +1,4 @@
-"""What the agent tells people of the data and of the virtual IPs."""
+"""Status and alarms about the data and the virtual IPs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ FOLLOWER = {
 }
 
 
-def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
+def create_writable_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
     """A core that is active since NOW and whose database is writable."""
     core = Core(
         Plan("a" * 32, peer, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), data=data, synchronous=synchronous),
@@ -59,7 +59,7 @@ def runtime_of(core: Core) -> Any:
     )
 
 
-def data_alarms(runtime: Any, now: float) -> dict[str, str]:
+def list_data_alarms(runtime: Any, now: float) -> dict[str, str]:
     showing = {alarm.key: alarm for alarm in alarms(runtime, now, DataFreshness())}
     assert all(alarm.remedy for alarm in showing.values())
     return {key: alarm.severity for key, alarm in showing.items() if key == "degraded"}
@@ -70,7 +70,7 @@ def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
-def alarms_and_data(
+def get_alarms_and_data_status(
     runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
@@ -80,9 +80,9 @@ def alarms_and_data(
 
 
 def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core())
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S) == {}
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S + 0.1) == {"degraded": "critical"}
+    runtime = runtime_of(create_writable_core())
+    assert list_data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S) == {}
+    assert list_data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S + 0.1) == {"degraded": "critical"}
     assert data_at(runtime, NOW + 7, monkeypatch) == {
         "synchronous": False,
         "wants_synchronous": True,
@@ -101,29 +101,29 @@ def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_no_degraded_alarm_during_the_peers_initial_copy() -> None:
-    core = writing_core()
+    core = create_writable_core()
     runtime = runtime_of(core)
     assert runtime.database.follower is not None
     runtime.database.follower["filled"] = False
     core.peer_at = NOW + 59
-    assert data_alarms(runtime, NOW + 60) == {}
+    assert list_data_alarms(runtime, NOW + 60) == {}
     core.peer_at = NOW
-    assert data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
+    assert list_data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
 
 
 def test_no_degraded_alarm_while_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = writing_core()
+    core = create_writable_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
     core.handle(events.CommitSeen(waited=True), NOW + 1)
     runtime = runtime_of(core)
-    assert data_alarms(runtime, NOW + 60) == {}
+    assert list_data_alarms(runtime, NOW + 60) == {}
     data = data_at(runtime, NOW + 60, monkeypatch)
     assert data["synchronous"]
     assert data["degraded_since_s"] is None
 
 
 def test_degraded_time_counts_from_the_switch_to_asynchronous_commits(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = writing_core()
+    core = create_writable_core()
     core.handle(events.SynchronousSet(True), NOW + 1)
     core.handle(events.FollowerSeen(False, False), NOW + 1)
     core.handle(events.FollowerSeen(False, False), NOW + 20)
@@ -132,8 +132,8 @@ def test_degraded_time_counts_from_the_switch_to_asynchronous_commits(monkeypatc
 
 
 def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core(synchronous=False))
-    assert data_alarms(runtime, NOW + 60) == {}
+    runtime = runtime_of(create_writable_core(synchronous=False))
+    assert list_data_alarms(runtime, NOW + 60) == {}
     data = data_at(runtime, NOW + 60, monkeypatch)
     assert not data["wants_synchronous"]
     assert data["degraded_since_s"] is None
@@ -141,16 +141,16 @@ def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
 def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data: bool) -> None:
-    assert "degraded" not in data_alarms(runtime_of(writing_core(peer, data)), NOW + 60)
+    assert "degraded" not in list_data_alarms(runtime_of(create_writable_core(peer, data)), NOW + 60)
 
 
-def test_a_gateway_outside_a_cluster_has_the_same_keys() -> None:
-    member = snapshot(runtime_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
+def test_standalone_status_has_the_same_keys_as_cluster_status() -> None:
+    member = snapshot(runtime_of(create_writable_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
     assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == member.keys()
 
 
-def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core())
+def test_virtual_ip_rejected_by_the_kernel_is_not_reported_as_held(monkeypatch: pytest.MonkeyPatch) -> None:
+    runtime = runtime_of(create_writable_core())
     runtime.membership.settings.virtual_ips = [
         SimpleNamespace(address=ip_interface(address), port="lan0") for address in ("10.0.0.100/24", "2001:db8::100/64")
     ]

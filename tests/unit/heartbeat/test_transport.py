@@ -1,4 +1,4 @@
-"""UDP paths: what the kernel refuses is silence on that path, never the end of the loop."""
+"""UDP paths: a socket error silences that path, and never stops the loop."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_socket_that_only_reports_errors_does_not_block_the_loop() -> None:
         assert len(reads) == DATAGRAMS_PER_TURN
 
 
-def test_the_longest_heartbeat_is_read_whole_and_a_longer_packet_stays_too_long() -> None:
+def test_largest_heartbeat_is_read_whole_and_a_larger_packet_stays_oversized() -> None:
     frame = bytes(16 + MAX_SIZE)  # with Ethernet's header and the length
     sender, receiver = socket.socketpair(type=socket.SOCK_DGRAM)
     with sender, receiver:

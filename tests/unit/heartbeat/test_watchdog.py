@@ -1,4 +1,4 @@
-"""What systemd hears of the agent."""
+"""The agent's notifications to systemd."""
 
 from __future__ import annotations
 
