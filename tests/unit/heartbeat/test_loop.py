@@ -69,7 +69,7 @@ def test_reference_is_probed_once_a_port_has_an_address_in_its_network(
     run_calls_inline(loop, monkeypatch)
     monkeypatch.setattr(heartbeat_loop, "ports_now", list)
     monkeypatch.setattr(
-        topology, "reference_addresses", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {}
+        topology, "list_reference_addresses", lambda settings, ports: {"wan0": ["203.0.113.254"]} if there else {}
     )
     membership: Any = SimpleNamespace(settings=None)
     loop._runtime = SimpleNamespace(stale=False)  # type: ignore[assignment]
