@@ -34,9 +34,9 @@ ERROR_REPEAT_INTERVAL_S = 3600.0
 MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
-#: What ends a line, controls a terminal or reverses the direction of text.
+#: Characters that end a line, control a terminal or reverse the direction of text.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
-#: How the parts of a formatted traceback begin that Python has written. The others are exceptions' messages.
+#: Prefixes of the traceback parts that Python itself writes. The other parts are exception messages.
 _TRACEBACK_PARTS = ("Traceback (most recent call last):", '  File "', "\n")
 _OURS = __package__ or "flask_hsmx_cluster"
 
@@ -57,21 +57,21 @@ def set_up(level: str | None = None) -> None:
 
 
 def plain_line(text: str) -> str:
-    """Return a text as one line, with control characters escaped and without the values that a database error quotes.
+    """Return a text as one line, with control characters escaped and row values of database errors removed.
 
-    Any text may hold a guest's input. A sentence that needs no change stays one.
+    Any text may hold a guest's input. A :class:`.Sentence` that needs no change keeps its translation key.
     """
     text = without_row_values(text)
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text) if _CONTROL.search(text) else text
 
 
-def plain_event(event: EventJson) -> EventJson:
-    """Return an event whose texts are each a :func:`plain_line`. Versions 0.1 and 0.2 have stored rows' values."""
+def sanitise_event(event: EventJson) -> EventJson:
+    """Return an event whose texts are each a :func:`sanitise_line`. Versions 0.1 and 0.2 have stored rows' values."""
     return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(item) for item in event["evidence"]]}
 
 
 def sanitise(record: logging.LogRecord) -> bool:
-    """A filter that makes each message one :func:`plain_line`, also those of the exceptions in a traceback."""
+    """A filter that makes each message one :func:`sanitise_line`, also those of the exceptions in a traceback."""
     with suppress(TypeError, ValueError, KeyError):  # the handler reports a malformed record
         message = record.getMessage()
         if (line := plain_line(message)) != message:
@@ -114,7 +114,12 @@ class RepeatedErrorFilter(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if not record.exc_info or record.exc_info[0] is None:
             return True
-        key = record.name, _mask_numbers(record.getMessage()), record.exc_info[0], _raising_line(record.exc_info[2])
+        key = (
+            record.name,
+            _mask_numbers(record.getMessage()),
+            record.exc_info[0],
+            _find_raising_line(record.exc_info[2]),
+        )
         now = time.monotonic()
         at, more = self._seen.get(key, (-ERROR_REPEAT_INTERVAL_S, 0))
         if now - at < ERROR_REPEAT_INTERVAL_S:
@@ -178,7 +183,7 @@ def _mask_numbers(text: str) -> str:
     return re.sub(r"\d+", "0", text)
 
 
-def _raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
+def _find_raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
     while traceback is not None and traceback.tb_next is not None:
         traceback = traceback.tb_next
     return traceback and (traceback.tb_frame.f_code.co_filename, traceback.tb_lineno)

@@ -21,8 +21,11 @@ class Permit:
     address: str
     kbit: int
 
-    def is_plain(self) -> bool:
-        """Tell whether it is safe in a rule: the gate has more rights than whoever writes the rows."""
+    def is_safe(self) -> bool:
+        """Return whether the values are safe in an nft rule.
+
+        The gate has more privileges than the writer of the rows.
+        """
         form = r"[0-9a-f]{16} [0-9a-f]{2}(:[0-9a-f]{2}){5} [0-9]{1,3}(\.[0-9]{1,3}){3}"
         return self.kbit > 0 and re.fullmatch(form, f"{self.session} {self.mac} {self.address}") is not None
 
@@ -41,11 +44,11 @@ def load(port: str, permits: Collection[Permit]) -> None:
         for permit in permits
     ]
     _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
-    _run("nft", "-f", "-", stdin=_rules(port, permits))
+    _run("nft", "-f", "-", stdin=_render_rules(port, permits))
 
 
-def _rules(port: str, permits: Collection[Permit]) -> str:
-    guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the second one is there with a virtual MAC
+def _render_rules(port: str, permits: Collection[Permit]) -> str:
+    guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the vm- device exists with a virtual MAC
     # Flushing a table leaves its counters alone.
     return (
         f"""
@@ -60,7 +63,7 @@ table {TABLE} {{
         {guests} meta nfproto ipv4 tcp dport 80 fib daddr type != local redirect
     }}
     chain patience {{
-        # A gateway that has just handed over has no way out. A guest that is told so gives up; else it tries again.
+        # After a handover this gateway has no uplink. A guest that got an ICMP error would give up instead of retrying.
         type filter hook output priority filter;
         icmp type destination-unreachable icmp code net-unreachable drop
     }}
@@ -78,7 +81,8 @@ add counter {TABLE} sent_{permit.session}
 add counter {TABLE} received_{permit.session}
 add rule {TABLE} limits ip saddr {permit.address} limit rate over {permit.kbit * 125} bytes/second drop
 add rule {TABLE} limits ip saddr {permit.address} counter name sent_{permit.session}
-add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} meta priority set {permit.queue}
+add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} \
+meta priority set {permit.queue}
 """
             for permit in permits
         )
@@ -86,8 +90,8 @@ add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.
     )
 
 
-def listing(port: str) -> str:
-    """Return what is in force, to be compared with an earlier listing."""
+def list_rules(port: str) -> str:
+    """Return the kernel's current rules, for comparison with an earlier listing."""
     try:
         return _run("nft", "--stateless", f"list table {TABLE}") + _run("tc", "class", "show", "dev", port)
     except OSError:  # there is no such table
@@ -96,16 +100,16 @@ def listing(port: str) -> str:
 
 def take_counters() -> dict[str, int]:
     """Return the bytes by counter and set them to 0 in the same step, so that none is counted twice."""
-    return _counters("reset")
+    return _query_counters("reset")
 
 
 def drop_counters(but_of: Collection[str]) -> None:
     """Remove the counters of all sessions but these."""
-    if over := [name for name in _counters("list") if name.partition("_")[2] not in but_of]:
+    if over := [name for name in _query_counters("list") if name.partition("_")[2] not in but_of]:
         _run("nft", "-f", "-", stdin="".join(f"delete counter {TABLE} {name}\n" for name in over))
 
 
-def _counters(verb: str) -> dict[str, int]:
+def _query_counters(verb: str) -> dict[str, int]:
     listing = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
     return {item["counter"]["name"]: item["counter"]["bytes"] for item in listing if "counter" in item}
 

@@ -27,13 +27,13 @@ from flask_hsmx_cluster.renewal.store import RenewalStore
 
 from .surface import KEY, OWN, PEER, WHEN, examples
 
-#: Of the machine on which it was written.
+#: The boot id of the machine on which the store was written.
 BOOT = mock.patch.object(store_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
 MACHINE = "d" * 32
 MACS = {"lan0": "02:00:00:00:00:01", "sync0": "02:00:00:00:01:01"}
 
 
-def fill(store: NodeStore) -> None:
+def fill_store(store: NodeStore) -> None:
     with mock.patch.object(store_store, "uuid4", lambda: mock.Mock(hex=OWN)):
         store.identify(MACHINE, MACS)
     authors = (OWN, PEER, OWN)
@@ -57,8 +57,8 @@ def fill(store: NodeStore) -> None:
         store.record("became_active", "info", "Became active – at last", ["silent", "for 3 s"])
 
 
-def contents(store: NodeStore) -> dict[str, Any]:
-    """Return all that a gateway reads of its store."""
+def read_contents(store: NodeStore) -> dict[str, Any]:
+    """Return everything that a gateway reads from its node store."""
     return {
         "node id": store.node_id,
         "keys": store.keys(),
@@ -80,7 +80,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory, BOOT:
         path = Path(directory, "node.sqlite")
         store = NodeStore(path, "gateway-a")
-        fill(store)
+        fill_store(store)
         store.close()
         print(f"PRAGMA user_version = {models.SCHEMA_VERSION};")
         with closing(sqlite3.connect(path)) as connection:

@@ -16,7 +16,7 @@ from .peer import PeerRPC
 HEARTBEAT_DELAY_S = 3.0
 
 
-class _Period(NamedTuple):
+class _MaintenancePeriod(NamedTuple):
     """The maintenance of one gateway. Times are boot time in s."""
 
     node_id: str
@@ -25,11 +25,11 @@ class _Period(NamedTuple):
 
 
 class PeerMaintenance:
-    """Without an announcement, a silent gateway counts as failed."""
+    """Exchanges maintenance announcements with the peer. Without one, a silent peer counts as failed."""
 
     def __init__(self, rpc: PeerRPC) -> None:
         self._rpc = rpc
-        self._period: _Period | None = None
+        self._period: _MaintenancePeriod | None = None
 
     @property
     def is_announced(self) -> bool:
@@ -37,11 +37,11 @@ class PeerMaintenance:
 
     def announce(self, left_s: int) -> None:
         """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
-        with suppress(ClusterError):  # it is away, or of an earlier version
+        with suppress(ClusterError):  # the peer is unreachable, or runs an older version
             self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
 
-    def complete(self, peer: PeerStatus | None) -> PeerStatus | None:
-        """Return the key ``peer`` of the status, in which a silent gateway stays in its announced maintenance."""
+    def amend_peer_status(self, peer: PeerStatus | None) -> PeerStatus | None:
+        """Return the ``peer`` part of the status. A silent peer is shown in maintenance if it has announced that."""
         period = self._period
         if period is None:
             return peer
@@ -57,4 +57,4 @@ class PeerMaintenance:
     @handles(api.AnnounceMaintenance)
     def note_announcement(self, request: api.AnnounceMaintenance) -> None:
         now = boot_time_s()
-        self._period = _Period(request.sender, now, now + request.left_s)
+        self._period = _MaintenancePeriod(request.sender, now, now + request.left_s)

@@ -26,19 +26,19 @@ from .peer import PeerRPC
 from .scheduler import Periodic
 
 JOB = "ask for proofs"
-#: The other gateway is asked this often while nobody reads the list, s.
+#: Interval for polling the peer's proofs while nobody reads the readiness, s.
 POLL_INTERVAL_S = 15.0
-#: A reader causes a new request if the last one is older, s: while the pair is ready, and while it is not.
+#: Reading the readiness refreshes a report older than this, s: while the pair is ready, and while it is not.
 REFRESH_AGE_S = 3.0
 UNREADY_REFRESH_AGE_S = 0.25
-#: An older report of the other gateway proves nothing, s. One request may be lost.
+#: Maximum age of a valid report from the peer, s. This allows for one lost request.
 MAX_REPORT_AGE_S = 40.0
-#: A failover on request waits only for the next heartbeat if the roles forbid it, s.
+#: If the roles forbid a requested failover, it waits only this long for the next heartbeat, s.
 ROLES_TIMEOUT_S = 1.0
 
 
-class _Answer(NamedTuple):
-    """The last report of the other gateway. It is None if that runs a version without proofs."""
+class _PeerReport(NamedTuple):
+    """The peer's last proof report. The report is None if the peer's version has no proofs."""
 
     node_id: str
     report: api.ProofReport | None
@@ -46,7 +46,7 @@ class _Answer(NamedTuple):
 
 
 class ReadinessManager(Manager):
-    """Keeps the other gateway's proofs current, and builds the list.
+    """Polls the peer's check results (proofs), and evaluates whether a failover would work.
 
     :param managers: all managers of the agent.
     :param wake: runs a job now.
@@ -69,7 +69,7 @@ class ReadinessManager(Manager):
         self._rpc = rpc
         self._managers = managers
         self._wake = wake
-        self._answer: _Answer | None = None
+        self._answer: _PeerReport | None = None
         self._requested_at = float("-inf")
         self._failure = ""  # why the last request has failed
 
@@ -77,32 +77,32 @@ class ReadinessManager(Manager):
         return {JOB: (POLL_INTERVAL_S, self.ask_peer)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
-        """Return the list without waiting.
+        """Return the failover readiness from the known proofs, without waiting.
 
         :param snapshot: of the heartbeat loop.
         """
         now = boot_time_s()
         evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
         if snapshot["peer"] is not None:
-            evidence += self._own_evidence(now)
-        if _is_heard(snapshot["peer"]):
-            evidence += self._peer_evidence(snapshot["peer"], now)
+            evidence += self._collect_own_evidence(now)
+        if _is_peer_alive(snapshot["peer"]):
+            evidence += self._collect_peer_evidence(snapshot["peer"], now)
         else:
-            self._answer = None  # it may return as another machine
+            self._answer = None  # the peer may come back as another machine
         return Readiness(evidence)
 
     def watch(self, snapshot: Snapshot) -> Readiness:
-        """Return the list for somebody who reads it again wake, and have it renewed meanwhile."""
+        """Return the failover readiness, and refresh the peer's proofs in the background for the next read."""
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
         max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
-        if _is_heard(snapshot["peer"]) and now - self._requested_at > max_age_s:
+        if _is_peer_alive(snapshot["peer"]) and now - self._requested_at > max_age_s:
             self._requested_at = now
             self._wake(JOB)
         return readiness
 
     def require_ready(self) -> None:
-        """Ask the other gateway anew, and wait a moment for what is not proven yet.
+        """Fetch the peer's proofs again, and wait briefly for those that are still unknown.
 
         :raises RequestRefused: a failover would not work.
         """
@@ -110,7 +110,7 @@ class ReadinessManager(Manager):
         while True:
             self.ask_peer()
             if self._failure:
-                self._answer = None  # an earlier report is not good enough for this
+                self._answer = None  # a failover needs a fresh report
             readiness = self.evaluate(self._heartbeat.snapshot())
             unproven = {line.key for line in readiness.evidence if line.state != "proven"}
             if not unproven:
@@ -121,9 +121,9 @@ class ReadinessManager(Manager):
             time.sleep(UNREADY_REFRESH_AGE_S)
 
     def require_reachable_peer(self) -> None:
-        """Refuse a failover, even a forced one, unless the other gateway is heard.
+        """Refuse a failover, even a forced one, unless the peer's heartbeats arrive.
 
-        :raises RequestRefused: it is not.
+        :raises RequestRefused: the peer is silent.
         """
         readiness = self.evaluate(self._heartbeat.snapshot())
         if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
@@ -132,7 +132,7 @@ class ReadinessManager(Manager):
     def require_healthy_peer(self) -> None:
         """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
 
-        :raises RequestRefused: they do.
+        :raises RequestRefused: the peer is silent or has a fault.
         """
         evidence = self.evaluate(self._heartbeat.snapshot()).evidence
         if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
@@ -141,7 +141,7 @@ class ReadinessManager(Manager):
     def ask_peer(self) -> str:
         """Fetch the other gateway's proofs."""
         snapshot = self._heartbeat.snapshot()
-        if not _is_heard(snapshot["peer"]):
+        if not _is_peer_alive(snapshot["peer"]):
             self._answer = None
             return "the other gateway is not heard"
         self._requested_at = requested_at = boot_time_s()
@@ -151,7 +151,7 @@ class ReadinessManager(Manager):
             self._failure = error.message
             return error.message
         self._failure = ""
-        self._answer = _Answer(snapshot["peer"]["id"], report, requested_at)
+        self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at)
         if report is None:
             return "the other gateway's version reports no proofs"
         with suppress(StoreError):  # the state disk has its own alarm
@@ -170,20 +170,20 @@ class ReadinessManager(Manager):
         return api.ProofReport(
             role=node["role"],
             term=node["term"],
-            evidence=tuple(self._own_evidence(boot_time_s())),
+            evidence=tuple(self._collect_own_evidence(boot_time_s())),
             takeovers=self._store.takeovers.counts(),
             firmware=self._config.firmware_version,
-            declared=self._declarations(),
+            declared=self._list_declarations(),
         )
 
-    def _own_evidence(self, now: float) -> list[Evidence]:
+    def _collect_own_evidence(self, now: float) -> list[Evidence]:
         name = self._config.node_name
         return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
 
-    def _declarations(self) -> tuple[str, ...]:
+    def _list_declarations(self) -> tuple[str, ...]:
         return tuple(part for manager in self._managers for part in manager.declarations())
 
-    def _peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
+    def _collect_peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
         subject = Sentence("Requests between the gateways")
         answer = self._answer
         if answer is None or not _is_current(answer, peer):
@@ -203,10 +203,10 @@ class ReadinessManager(Manager):
         return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
 
     def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
-        """Yield a failed line if the passive gateway lacks a part of the active one, so that it has no proof of it."""
+        """Yield failed evidence if the passive gateway lacks a component that the active gateway declares."""
         if report.firmware != self._config.firmware_version:
             return  # an upgrade may remove a part, and needs a failover
-        parts = {self._heartbeat.role: self._declarations(), report.role: report.declared}
+        parts = {self._heartbeat.role: self._list_declarations(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
@@ -217,7 +217,8 @@ class ReadinessManager(Manager):
 def _build_refusal(readiness: Readiness) -> RequestRefused:
     unproven = {line.key for line in readiness.evidence if line.state != "proven"}
     if PEER in unproven:
-        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])  # the rest follows from it
+        # The other failures follow from the peer's failure.
+        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])
         remedy = Sentence("Nothing was changed. Try again when the other gateway is reachable.")
     elif ROLES in unproven:
         remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
@@ -226,11 +227,11 @@ def _build_refusal(readiness: Readiness) -> RequestRefused:
     return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
 
 
-def _is_heard(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
+def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
     return peer is not None and peer["role"] != "unknown"
 
 
-def _is_current(answer: _Answer, peer: PeerStatus) -> bool:
+def _is_current(answer: _PeerReport, peer: PeerStatus) -> bool:
     """Return whether an answer is from this peer in its present role."""
     report = answer.report
     return answer.node_id == peer["id"] and (

@@ -34,7 +34,7 @@ from ...errors import RequestRefused
 from .. import values
 from ..i18n.sentence import Sentence
 from ..values import Json
-from .schema import Schema, argument_schema
+from .schema import Schema, build_argument_schema
 
 Reply = TypeVar("Reply")
 _PYTHON_TYPES = {"string": str, "integer": int, "number": float, "boolean": bool, "array": list}
@@ -51,7 +51,7 @@ class Argument:
     @property
     def schema(self) -> Schema:
         """The JSON Schema, with bounds and default."""
-        return argument_schema(self.hint, self.default)
+        return build_argument_schema(self.hint, self.default)
 
     @property
     def kind(self) -> type:
@@ -78,7 +78,7 @@ class Arguments:
         return type(other) is type(self) and vars(other) == vars(self)
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(vars(self))})"  # no values: one may be a password
+        return f"{type(self).__name__}({', '.join(vars(self))})"  # omit the values, which may include a password
 
     def to_json(self) -> Json:
         """Return the arguments that were given, in their JSON form."""
@@ -152,8 +152,9 @@ class PeerRequest(Request[Reply]):
     def __init_subclass__(
         cls, name: str, timeout_s: float = 5.0, repeatable: bool = True, from_strangers: bool = False
     ) -> None:
-        """
-        :param repeatable: False for what must not be carried out twice.
+        """Declare how the request is sent and accepted.
+
+        :param repeatable: False for a request that must not run twice.
         :param from_strangers: also accepted from a node that knows the cluster key but is not in the settings.
         """
         super().__init_subclass__()
@@ -244,7 +245,7 @@ class _LazyArguments(Mapping[str, Argument]):
         return len(arguments_of(self._declaration))
 
 
-def _summary_of(declaration: type) -> str:
+def _read_summary(declaration: type) -> str:
     return (declaration.__doc__ or "").partition("\n")[0].removesuffix(".")
 
 
@@ -274,7 +275,7 @@ class ControlRequest(Request[Reply]):
             changes,
             timeout_s=timeout_s,
             rest=rest,
-            summary=_summary_of(cls),
+            summary=_read_summary(cls),
             arguments=_LazyArguments(cls),
             query=_LazyArguments(query) if query else None,
             own_view=own_view,
@@ -304,7 +305,7 @@ class WebRequest(Request[Reply]):
             name,
             changes,
             rest=rest,
-            summary=_summary_of(cls),
+            summary=_read_summary(cls),
             arguments=_LazyArguments(cls),
             own_view=True,
             reply=cls.reply_type(),

@@ -37,7 +37,7 @@ COLUMNS = (
     "batch",
 )
 #: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
-PAUSE_S = 0.02
+PAGE_DELAY_S = 0.02
 #: Attempts per page, and the delay between them, s.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
@@ -49,7 +49,7 @@ class Send(Protocol):
     def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
 
 
-def export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
+def generate_export_lines(send: Send, only: Filter, file_format: str) -> Iterator[str]:
     """Return the lines of an export. The first page is fetched at once, so errors come before the file begins."""
     only = replace(only, after=0, whole=True)
     changes = _fetch_changes(send, only, send(ListChanges.matching(only)))
@@ -95,7 +95,7 @@ def _fetch_value(send: Send, node: str, change_id: int, field: ValueField, colum
 
 def _send_with_retries(send: Send, request: ControlRequest[Reply]) -> Reply:
     """Retry a failed request, because a partly written file cannot be taken back."""
-    time.sleep(PAUSE_S)
+    time.sleep(PAGE_DELAY_S)
     for attempts_left in reversed(range(MAX_ATTEMPTS)):
         try:
             return send(request)
@@ -129,7 +129,7 @@ def _format_line(cells: Iterable[object]) -> str:
 
 
 def _format_cell(value: object) -> str:
-    """Return the text of one cell. A guest's text must not steer a terminal, or become a spreadsheet's formula.
+    """Return the text of one CSV cell, escaped against terminal control codes and spreadsheet formulas.
 
     Many spreadsheets split lines at semicolons, whatever the quotes. The escapes are JSON's, so values stay exact.
     """
