@@ -16,13 +16,15 @@ from typing import Any, TypeVar
 from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
-from .arbiter.config import MAX_ENDPOINTS, ArbiterConfig, parse_endpoint
+from .arbiter import config as arbiter_config
+from .arbiter.config import ArbiterConfig, parse_endpoint
 from .core.i18n.translations import LANGUAGES
 from .errors import ClusterError, ConfigError
 from .files.config import Files, Tree, check_tree_conflicts, tree_from
 from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
 
 T = TypeVar("T")
+MOST_ENDPOINTS = arbiter_config.MAX_ENDPOINTS
 #: The firmware's version, or a callable that returns it.
 FirmwareVersion = str | Callable[[], str]
 
@@ -400,10 +402,10 @@ def _read_arbiter(values: Mapping[str, Any]) -> ArbiterConfig | None:
                 given_keys[0], f"has no effect without {key}.", f"Set {key}, or remove {given_keys[0]}."
             )
         return None
-    if not isinstance(endpoints, list | tuple) or len(endpoints) > MAX_ENDPOINTS:
+    if not isinstance(endpoints, list | tuple) or len(endpoints) > MOST_ENDPOINTS:
         raise _build_config_error(
             key,
-            f"must be a list of at most {MAX_ENDPOINTS}, not {values[key]!r:.60}.",
+            f"must be a list of at most {MOST_ENDPOINTS}, not {values[key]!r:.60}.",
             "Name each member of etcd as https://ADDRESS:PORT.",
         )
     for endpoint in endpoints:

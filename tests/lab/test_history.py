@@ -46,6 +46,6 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
 
     # Each gateway needs a copy of the other one's record that covers the restart.
     assert within(TIMEOUT_S, lambda: last_states(lab.a) == last_states(lab.b) == ["active", "off", "passive"])
-    support = collect(lab.a.call)
+    support = lab.a.cli("support")
     assert {entry["part"] for entry in support["missing"]} == {"systemd journal"}
     assert "Became active" in json.dumps(support["gateways"][1]["journal"])

@@ -383,7 +383,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "It relays bytes that it cannot read. Only the agent has the keys and the database privileges. Requests on the "
         "control socket are listed, checked again, and bounded.",
         (
-            "web/test_peer.py::test_message_is_relayed_unchanged",
+            "web/test_relay.py::test_message_is_relayed_unchanged",
             "unit/node/test_control_server.py::test_arguments_are_checked",
             "unit/node/test_control_server.py::test_unlisted_user_ids_are_refused",
             "unit/node/test_control_server.py::test_rate_is_limited",

@@ -16,8 +16,9 @@ class Agent:
             self.events.append({"id": len(self.events) + 1, "at": f"{self.clock:05}"})
         return self.events[-count:]
 
-    def call(self, _verb, limit, before=None):
-        return {"events": [event for event in reversed(self.events) if event["id"] < (before or 10**9)][:limit]}
+    def send(self, request):
+        older = [event for event in reversed(self.events) if event["id"] < (request.before or 10**9)]
+        return {"events": older[: request.limit]}
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.errors import ClusterError
 log = logging.getLogger("flask_hsmx_cluster.test")
 SAYS = """
 import logging, threading
-from flask_hsmx_cluster import logs
+from flask_hsmx_cluster.core import logs
 logs.set_up()
 log = logging.getLogger("flask_hsmx_cluster.test")
 log.debug("hidden")
@@ -61,11 +61,11 @@ def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
     assert lines[-1] == "<2>ValueError: sixth"
 
 
-@pytest.mark.parametrize("to_journal", [True, False])
+@pytest.mark.parametrize("logs_to_journal", [True, False])
 def test_log_escapes_guest_input_and_omits_database_row_values(logs_to_journal: bool) -> None:
     code = r"""
 import logging
-from flask_hsmx_cluster import logs
+from flask_hsmx_cluster.core import logs
 logs.set_up()
 guest, row = "Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE", "hunter" + "2"
 logging.getLogger("flask_hsmx_cluster.test").info("Applied %s", guest)

@@ -66,7 +66,7 @@ def test_peer_error_keeps_its_translation_key(world, monkeypatch):
     def refuse(_action):
         raise RequestRefused(TEXT)
 
-    monkeypatch.setattr(world.a.heartbeat, "request", refuse)
+    monkeypatch.setattr(world.a.heartbeat, "fail_over", refuse)
     with pytest.raises(RequestRefused) as refused:
         world.b.service.failover()
     assert keys_in(refused.value.message) == keys_in(TEXT)

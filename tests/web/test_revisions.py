@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 from flask import Flask
 
+from flask_hsmx_cluster.settings.manager import SettingsManager
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.settings.notify import Target
@@ -57,12 +58,15 @@ def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]
         world = World(root)
         fake = FakeAgent()
         world.form(), fake.form()
-        service = world.a.service
-        heads = world.a.store.heads
-        monkeypatch.setattr(
-            service, "status", lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())}
-        )
-        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.service)
+        settings = world.a.agent.get(SettingsManager)
+
+        def get_status() -> Any:
+            status = fake.verb_status()
+            settings.amend_status(status)
+            return status
+
+        monkeypatch.setattr(world.a.agent.status, "get_status", get_status)
+        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.agent.control)
         server.start()
         yield world
         server.stop()
@@ -110,7 +114,7 @@ def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: Wor
 
 def test_trial_banner_polls_only_the_trial_state(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "apply"})
-    monkeypatch.setattr(world.a.service, "status", None)
+    monkeypatch.setattr(world.a.agent.status, "get_status", None)
     assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
     world.b.service.confirm_settings()
     assert client.get(f"{PREFIX}/revisions/trial.json").json == {"unconfirmed": None, "reverted": None}
@@ -314,7 +318,7 @@ def test_a_masked_url_restores_the_stored_path_only_for_the_same_webhook(
             save_targets(world, Target.from_dict(row | change))
         assert "s3cret" not in str(refused.value.as_dict())
     save_targets(world, Target.from_dict(row | {"least": "info"}))
-    assert world.b.service._cluster.require_heads().applied.settings.notify == (replace(hook, least="info"),)
+    assert world.b.agent.cluster.require_settings().notify == (replace(hook, least="info"),)
 
 
 def test_review_page_contains_no_password(client: Any, world: World) -> None:
@@ -322,7 +326,7 @@ def test_review_page_contains_no_password(client: Any, world: World) -> None:
     assert "Enter the password again" in text(review)
     assert "s3cret" not in review.text
     client.post(f"{PREFIX}/pppoe", data={**hidden_fields(review), "password": "s3cret", "action": "apply"})
-    assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"
+    assert world.b.agent.cluster.require_settings().pppoe[0].password == "s3cret"
 
 
 def button_fields(page: Any, label: str) -> dict[str, str]:
@@ -334,7 +338,7 @@ def button_fields(page: Any, label: str) -> dict[str, str]:
 
 def test_network_entries_are_saved_with_a_trial_period(client: Any, world: World) -> None:
     def in_force() -> Any:
-        return world.b.service._cluster.require_heads().applied.settings.pppoe
+        return world.b.agent.cluster.require_settings().pppoe
 
     def press(shown_at: str, label: str, path: str, fields: dict[str, str]) -> Any:
         data = {

@@ -95,7 +95,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
         for text in quoted:
             pair.record(name, "stall", "warning", Sentence("It failed: %(why)s", why=text), text)
     logging.getLogger("flask_hsmx_cluster.test").error("It failed", exc_info=ValueError(" ".join(quoted)))
-    monkeypatch.setattr(support.logs, "to_journal", lambda: True)
+    monkeypatch.setattr(support.logs, "logs_to_journal", lambda: True)
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
     content = collect_support_file(pair)

@@ -164,9 +164,9 @@ def test_a_malformed_pairing_reply_fails_the_join(answer: bytes) -> None:
 def worker_with_output(kind: type[WorkerProcess], output: bytes) -> WorkerProcess:
     """Return the agent's client of a worker process that has written the given output."""
     child = kind()
-    (prompt, far) = socket.socketpair()
-    prompt.setblocking(False)
-    child._prompt = prompt
+    (fast, far) = socket.socketpair()
+    fast.setblocking(False)
+    child._fast = fast
     far.sendall(output + b"\n")
     far.close()
     return child
@@ -210,12 +210,12 @@ def test_a_workers_malformed_error_is_recorded_as_text() -> None:
 @pytest.mark.parametrize("output", [b"{", b"[]", b'{"id": 1}', b'{"id": 1, "ok": true, "result": 5}', DEEP])
 def test_a_malformed_worker_reply_raises_worker_down(output: bytes) -> None:
     child = ReplicatorProcess()
-    (patient, far) = socket.socketpair()
-    child._patient = patient
+    (slow, far) = socket.socketpair()
+    child._slow = slow
     with far:
         far.sendall(output + b"\n")
         with pytest.raises(WorkerDown, match="invalid"):
-            child.ask("look")
+            child._exchange("look", {}, 20)
     assert not child.alive()
     child.stop()
 

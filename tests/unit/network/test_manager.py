@@ -24,7 +24,7 @@ def test_firmware_rules_are_read_every_second_after_a_takeover(monkeypatch, prox
     monkeypatch.setattr(manager, "PortSysctls", lambda port: Mock(port=port, restore=list))
     monkeypatch.setattr(manager, "MachineSysctls", lambda *_: Mock(restore=list))
     monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=proxies, apply=lambda _active: False))
-    monkeypatch.setattr(manager, "KeptTable", lambda *_: Mock(apply=lambda *_: False))
+    monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=lambda *_: False))
     networks = manager.NetworksManager(cluster, Mock(), heartbeat, Mock(), Mock(), Mock())
     period_s, check = networks.periodic_jobs()[manager.JOB]
     check()

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.node.api import Ping
 from flask_hsmx_cluster.core.linux.clock import Moment
 from flask_hsmx_cluster.core.rpc.envelope import SealProblem
 from flask_hsmx_cluster.core.store.sqlite import StoreError
@@ -255,7 +256,7 @@ def test_a_failover_can_be_requested_on_either_gateway(world: World) -> None:
 
 def test_peer_requests_work_when_the_peers_new_version_cannot_be_stored(world: World) -> None:
     upgraded = world.a.agent.cluster
-    upgraded.config = replace(upgraded.config, firmware_version="5.4")
+    upgraded._config = replace(upgraded._config, firmware_version="5.4")
     with full_disk(world.b.store):
         assert world.a.service.peer_ports()["node_name"] == "B"
         assert world.b.service.failover()["took_ms"] == 1.0
@@ -305,7 +306,7 @@ def test_settings_that_cannot_be_applied_raise_an_alarm_with_the_reason(world: W
     assert "no port lan0" in alarm["text"]
     assert "Mend it." in alarm["remedy"]
     heartbeat.refuse = "No buffer space"
-    job = service.periodic_jobs()["put settings in force"][1]
+    job = world.b.jobs()["put settings in force"][1]
     job()
     assert "No buffer space" in service.status()["node"]["why"], "the present reason, not the first one"
     heartbeat.refuse = ""
@@ -452,7 +453,7 @@ def test_a_peer_reply_that_cannot_be_displayed_is_refused(
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.core.node.peer.open_answer", lambda _sealed, _request: answer)
     with pytest.raises(PeerUnavailable, match="cannot be read"):
-        world.a.agent.rpc.ask("hello")
+        world.a.agent.rpc.send(Ping())
 
 
 STRANGE = ["192.0.2.9", "10.9.0.1", "", "nonsense", "10.9.0.2, 192.0.2.9", "::ffff:192.0.2.9"]

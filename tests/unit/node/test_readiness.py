@@ -235,7 +235,7 @@ def test_old_peer_without_readiness_checks_is_reported_and_allows_an_upgrade(unr
 
 @pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
 def test_an_unreadable_proof_report_is_not_ready(world, answer):
-    world.b.agent.rpc.handle("proofs", lambda _sender, _arguments: answer)
+    world.b.agent.get(readiness.ReadinessManager).get_proofs = lambda: answer
     with pytest.raises(RequestRefused, match="cannot be read"):
         world.a.service.failover()
 

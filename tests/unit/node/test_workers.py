@@ -53,18 +53,18 @@ def test_an_oversized_worker_reply_is_refused_and_the_next_request_works(linked:
     for size, fits in ((200_000, False), (10, True)):
         thread = linked.answer_once(ok=True, result={"rows": "x" * size})
         if fits:
-            assert linked.link.ask("quarantine") == {"rows": "x" * size}
+            assert linked.link._exchange("quarantine", {}, 20) == {"rows": "x" * size}
         else:
             with pytest.raises(ClusterError, match="too long"):
-                linked.link.ask("quarantine")
+                linked.link._exchange("quarantine", {}, 20)
         thread.join()
 
 
 def test_an_oversized_request_is_refused_before_it_reaches_the_worker(linked: FakeWorker) -> None:
     with pytest.raises(RequestRefused, match="too large"):
-        linked.link.ask("make", request="x" * 200_000)
+        linked.link._exchange("make", {"request": "x" * 200_000}, 20)
     thread = linked.answer_once(ok=True, result={"made": True})
-    assert linked.link.ask("make", request="x") == {"made": True}
+    assert linked.link._exchange("make", {"request": "x"}, 20) == {"made": True}
     thread.join()
 
 
@@ -77,7 +77,7 @@ def test_a_broken_worker_socket_restarts_the_worker(linked: FakeWorker) -> None:
     thread = threading.Thread(target=flood, daemon=True)
     thread.start()
     with pytest.raises(ReplicatorDown):
-        linked.link.ask("look")
+        linked.link._exchange("look", {}, 20)
     assert linked.link._patient is None
     assert not linked.link.alive()
     thread.join(5)

@@ -343,7 +343,7 @@ def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: Servic
     client.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
     services = [{"name": "x", "run": SLEEP}, {"name": "bad", "run": ["/not/there"]}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
-    link.ask("configure", setup=setup)
+    link._exchange("configure", {"setup": setup}, 20)
     term = Term(4, "a")
     assert client.set_stage(BEFORE_ACTIVE, "why", term)
     assert receive_stage_events(client) == [events.ServicesReady(term, False)]
@@ -364,15 +364,15 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     client = ServicesClient(link, lambda *_args: None)
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
-    link.ask("configure", setup=setup)
+    link._exchange("configure", {"setup": setup}, 20)
     client.set_stage(ACTIVE, "why", Term(4, "a"))
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
-    link.ask("configure", setup={**setup, "bound_s": 0.01})
+    link._exchange("configure", {"setup": {**setup, "bound_s": 0.01}}, 20)
     # A message that waited in the socket for too long does not reset the watchdog.
     client.feed_watchdog(boot_time_s() - 5)
     assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
-    assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
-    link.ask("configure", setup=setup)
+    assert within(20, lambda: link._exchange("look", {}, 20)["stage"] == "after_passive")
+    link._exchange("configure", {"setup": setup}, 20)
     assert within(20, lambda: client.feed_watchdog(boot_time_s()) or find_marked_processes(f"{tmp_path}:x")), (
         "it has only stood still"
     )

@@ -76,9 +76,9 @@ def test_absent_peer_is_reached_over_its_former_links(
         gateway.store.close()
         world.start(restarted, gateway.heartbeat)
     world.cut = False
-    service = world.gateways[initiator].service
-    service.on_peer_revision(99)  # the peer's heartbeats name another revision
-    assert service._revisions.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
+    sync = world.gateways[initiator].agent.get(SettingsSync)
+    sync.on_peer_revision(99)  # the peer's heartbeats name another revision
+    assert sync.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
     assert both_have_links(world, NEW)
 
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.settings.peer_api import SyncTrial
 from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
@@ -203,7 +204,7 @@ def test_returning_peer_learns_that_the_settings_are_unconfirmed(world: World, w
 
 
 def test_peer_without_trial_support_gets_the_rollback_as_a_revision(world: World, wait: Wait) -> None:
-    del world.b.agent.rpc._handlers["trial"]
+    del world.b.agent.rpc.handlers._declarations["trial"]
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
     run_trial_job(world.a)
@@ -273,8 +274,8 @@ def test_revert_restores_the_former_settings_at_once(world: World) -> None:
 
 @pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
 def test_malformed_trial_message_from_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
-    with pytest.raises(ClusterError, match="cannot be read"):
-        world.a.agent.rpc.ask("trial", **junk)
+    with pytest.raises(ClusterError, match="cannot be read|needs the argument|is not acceptable"):
+        world.a.agent.rpc.send(SyncTrial(**junk))
 
 
 def test_a_dry_run_changes_nothing(world: World) -> None:
