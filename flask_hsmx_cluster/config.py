@@ -20,8 +20,8 @@ from .arbiter import config as arbiter_config
 from .arbiter.config import ArbiterConfig, parse_endpoint
 from .core.i18n.translations import LANGUAGES
 from .errors import ClusterError, ConfigError
-from .files.config import Files, Tree, check_tree_conflicts, tree_from
-from .services.config import GuestCheck, Hook, Service, guest_check_from, hook_from, service_from
+from .files.config import Files, Tree, check_tree_conflicts, parse_tree
+from .services.config import GuestCheck, Hook, Service, parse_guest_check, parse_hook, parse_service
 
 T = TypeVar("T")
 MOST_ENDPOINTS = arbiter_config.MAX_ENDPOINTS
@@ -184,9 +184,9 @@ class Config:
             synchronous=_read_bool(values, ConfigVars.SYNCHRONOUS, True),
             conntrack=_read_conntrack(values),
             passive_internet=_read_passive_internet(values),
-            services=tuple(_read_entries(values, ConfigVars.SERVICES, service_from)),
-            hooks=tuple(_read_entries(values, ConfigVars.HOOKS, hook_from)),
-            guest_checks=tuple(_read_entries(values, ConfigVars.GUEST_CHECKS, guest_check_from)),
+            services=tuple(_read_entries(values, ConfigVars.SERVICES, parse_service)),
+            hooks=tuple(_read_entries(values, ConfigVars.HOOKS, parse_hook)),
+            guest_checks=tuple(_read_entries(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
             url_prefix=_read_url_prefix(values, register_blueprint),
             base_template=_read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
             network_settings_url=_read_url(values, ConfigVars.NETWORK_SETTINGS_URL),
@@ -453,7 +453,7 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
 
 
 def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
-    trees: tuple[Tree, ...] = tuple(_read_entries(values, ConfigVars.FILES, tree_from))
+    trees: tuple[Tree, ...] = tuple(_read_entries(values, ConfigVars.FILES, parse_tree))
     try:
         check_tree_conflicts(trees)
     except ConfigError as error:

@@ -25,7 +25,7 @@ from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
 from .entry_point import build_cluster_command
 from .errors import ConfigError
-from .firewall.host_app import FirewallRules, HostFirewall, firewall_report
+from .firewall.host_app import FirewallRules, HostFirewall, build_firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
 from .replication.rules import Declaration
 from .replication.scope.host_app import HostDatabase, host_database
@@ -288,7 +288,7 @@ def state() -> _State:
 
 def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
     """Return the current app's firewall report; see :meth:`HSMXCluster.firewall`."""
-    return dict(firewall_report(peers))
+    return dict(build_firewall_report(peers))
 
 
 def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:

@@ -17,7 +17,7 @@ from typing import Literal, NoReturn, TypedDict
 from flask import Flask
 
 from .core import logs
-from .core.i18n.sentence import Sentence, with_keys
+from .core.i18n.sentence import Sentence, add_sentence_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
@@ -145,4 +145,4 @@ class HookRunner:
                     self._reply(call_id, Sentence("its process exited with status %(code)s", code=code))
 
     def _reply(self, call_id: int, error: str) -> None:
-        self._connection.send(json.dumps(with_keys({"id": call_id, "error": error})).encode())
+        self._connection.send(json.dumps(add_sentence_keys({"id": call_id, "error": error})).encode())

@@ -120,7 +120,7 @@ def make_tls_context(path: Path) -> ssl.SSLContext:
     return tls_context
 
 
-def shown(state: Path, name: str) -> CertificateInfo | None:
+def read_certificate_info(state: Path, name: str) -> CertificateInfo | None:
     """Return the details of a certificate file; None if it cannot be read."""
     try:
         return _describe_certificate((state / name).read_bytes())

@@ -24,7 +24,7 @@ from ..core.agent_config import AgentConfig
 from ..core.decision.graceful_restart import MAX_RESTART_S
 from ..core.heartbeat.loop import HeartbeatLoop
 from ..core.heartbeat.startup import TermMemory
-from ..core.heartbeat.watchdog import Watchdog, ending
+from ..core.heartbeat.watchdog import Watchdog, notify_stopping
 from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
@@ -185,11 +185,11 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
 
     def follow_role() -> None:
         for manager in agent.managers:
-            manager.notice_role()
+            manager.on_role_change()
         jobs.wake(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
 
     for role in ("active", "passive"):
-        writer.when(role, follow_role)
+        writer.on_event(role, follow_role)
 
     loop.withdraw = agent.cluster.withdraw
 
@@ -219,7 +219,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     if not stopped.is_set():
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
-    ending()
+    notify_stopping()
     jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()

@@ -16,15 +16,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from ..core.i18n.sentence import Sentence, joined, printable_only
-from ..core.rpc.http_tls import handshake_failure, read_body
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ..core.rpc.http_tls import describe_handshake_failure, read_body
 from ..errors import ClusterError, cause_of
 from .config import ArbiterConfig, parse_endpoint
 
 #: Timeout for each of connect, handshake and reply, per member.
-STEP_S = 0.4
+STEP_TIMEOUT_S = 0.4
 #: The maximum size of etcd's reply, bytes.
-MAX_ANSWER = 64 * 1024
+MAX_REPLY_BYTES = 64 * 1024
 #: The key that the health probe reads. It need not exist.
 PROBE_KEY = "/hsmx-cluster/"
 #: The extended key usages in DER. The ssl module does not report them.
@@ -41,7 +41,7 @@ class NoAnswer(ClusterError):
 class Etcd:
     """An etcd client that holds one key under a lease for one owner. Not thread-safe."""
 
-    def __init__(self, config: ArbiterConfig, step_s: float = STEP_S) -> None:
+    def __init__(self, config: ArbiterConfig, step_s: float = STEP_TIMEOUT_S) -> None:
         self._config = config
         self._step_s = step_s
         self._member_index = 0  # index of the member that answered last
@@ -145,7 +145,7 @@ class Etcd:
                 member = self._config.endpoints[self._member_index].removeprefix("https://")
                 problems.append(Sentence("%(host)s: %(cause)s", host=member, cause=error.message))
                 self._member_index = (self._member_index + 1) % len(self._config.endpoints)
-        raise NoAnswer(joined(problems, "; "))
+        raise NoAnswer(join_sentences(problems, "; "))
 
     def _request_member(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
@@ -168,7 +168,7 @@ class Etcd:
             with _limit_time(connection.sock, self._step_s):
                 connection.request("POST", path, json.dumps(request), {"Content-Type": "application/json"})
                 with connection.getresponse() as answer:
-                    content = read_body(answer, MAX_ANSWER + 1)
+                    content = read_body(answer, MAX_REPLY_BYTES + 1)
                     status = answer.status
         except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):  # also: http.client.RemoteDisconnected
             raise ConnectionError from None
@@ -178,7 +178,7 @@ class Etcd:
             raise NoAnswer(Sentence("the operation timed out")) from None
         except OSError as error:
             raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_describe_error(error))) from None
-        if len(content) > MAX_ANSWER:
+        if len(content) > MAX_REPLY_BYTES:
             raise NoAnswer(Sentence("the answer is too long for etcd"))
         if status == 503 and b"etcdserver:" not in content and _lacks_client_usage(self._server_certificate):
             raise NoAnswer(
@@ -226,7 +226,7 @@ class Etcd:
             if isinstance(error, TimeoutError):
                 raise NoAnswer(Sentence("the operation timed out")) from None
             if isinstance(error, OSError):
-                raise NoAnswer(handshake_failure(error)) from None
+                raise NoAnswer(describe_handshake_failure(error)) from None
             raise
         self._server_certificate = encrypted.getpeercert(binary_form=True) or b""
         connection = http.client.HTTPConnection(host, port)
@@ -313,4 +313,4 @@ def _describe_error(error: OSError) -> str:
 
 
 def _sanitize(text: str) -> str:
-    return printable_only(text, " ")[:120]
+    return replace_unprintable(text, " ")[:120]

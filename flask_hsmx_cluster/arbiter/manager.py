@@ -49,12 +49,12 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         self.set_up(START_TIMEOUT_S)
 
     def set_up(self, within_s: float | None = None) -> str:
         """Start the worker if necessary, and give it the arbiter's address."""
-        with self._setting_up():
+        with self._lock_for_setup():
             if self._ensure_running():
                 self._is_configured = False
             if not self._is_configured:

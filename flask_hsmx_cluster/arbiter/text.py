@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..core.health.status import Status
-from ..core.health.text import Row, peer_name
+from ..core.health.text import Row, get_peer_name
 from ..core.i18n.formats import format_duration
 from ..core.i18n.translate import gettext as _
 from .api import STATUS
@@ -16,7 +16,7 @@ def describe(status: Status) -> Row | None:
         return None
     name = _("Arbiter")
     since = format_duration(arbiter["since_s"])
-    peer = peer_name(status)
+    peer = get_peer_name(status)
     if arbiter["word"] == "granted":
         return Row(
             "warn", name, _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer)

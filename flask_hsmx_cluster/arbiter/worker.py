@@ -16,7 +16,7 @@ from enum import Enum, auto
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
-from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.rpc.worker_api import AcquireGrant, ArbiterReachabilityEvent, ArbiterVerdict, GrantEvent, ReleaseGrant
 from ..errors import ConfigError, cause_of
 from .api import Configure
@@ -139,7 +139,7 @@ class ArbiterWorker:
 
 
 def main() -> None:
-    worker = ArbiterWorker(*sockets_to_agent())
+    worker = ArbiterWorker(*open_agent_sockets())
     try:
         worker.run()
     finally:

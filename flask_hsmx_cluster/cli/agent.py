@@ -19,8 +19,8 @@ from flask.cli import ScriptInfo
 from .. import extension
 from ..core.cli.base import (
     Command,
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     may_prompt,
@@ -35,13 +35,13 @@ from ..core.i18n.translate import gettext as _
 from ..core.linux import file_io
 from ..core.linux.interpreter import module_command
 from ..core.node.api import GetStatus, RepairResult, RepairStore, RestartAgent
-from ..core.rpc.request import arguments_of
+from ..core.rpc.request import get_arguments
 from ..errors import AgentUnavailable, ConfigError
 from ..hooks import HookRunner
 from ..installation import host_app
 from ..services.config import RUNNER_FD
-from ..settings.cli_options import Time
-from ..startup.config import LAST_GOOD, AppConfig, read_saved, take_next
+from ..settings.cli_options import DurationType
+from ..startup.config import LAST_GOOD, AppConfig, read_saved_config, take_next_config
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
 from .group import cluster
 
@@ -56,7 +56,7 @@ FIRST_REPLY_TIMEOUT_S = 5.0
 _ENVIRONMENT = "hsmx_cluster.environment"
 
 
-@group("agent", Section.INSTALL, order=10, invoke_without_command=True)
+@group("agent", HelpSection.INSTALL, order=10, invoke_without_command=True)
 @click.pass_context
 def agent_group(context: click.Context) -> None:
     """Run, install or restart the agent.
@@ -70,9 +70,9 @@ def agent_group(context: click.Context) -> None:
 @subcommand(agent_group)
 @click.option(
     "--within-s",
-    type=Time("s"),
+    type=DurationType("s"),
     help="How long the other gateway waits before it takes over: "
-    "{minimum} to {maximum} (default: {default}).".format_map(arguments_of(RestartAgent)["within_s"].schema),
+    "{minimum} to {maximum} (default: {default}).".format_map(get_arguments(RestartAgent)["within_s"].schema),
 )
 def _restart(within_s: int | None) -> Output:
     """Restart the agent without a failover.
@@ -154,9 +154,9 @@ def run_agent(info: ScriptInfo) -> NoReturn:
     if descriptor := os.environ.pop(REPORT_FD, ""):
         _make_report(info, environment).send(int(descriptor))
     state_dir = host_app.find_state_dir()
-    config = take_next(state_dir)
+    config = take_next_config(state_dir)
     failure = loader = None
-    if config is None and (config := read_saved(state_dir)):
+    if config is None and (config := read_saved_config(state_dir)):
         _reset_signals()
         loader = Loader.fork(partial(_make_report, info, environment))
         if report := loader.wait(APP_TIMEOUT_S):
@@ -194,7 +194,7 @@ def _exec_agent(config: AppConfig, launch: Launch) -> NoReturn:
 
 def _write_memory_file(text: str) -> str:
     """Write to an in-memory file and return its descriptor. Arguments or the environment would expose passwords."""
-    descriptor = file_io.memory_file("hsmx-cluster-config", inherited=True)
+    descriptor = file_io.create_memory_file("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "w", closefd=False) as file:
         file.write(text)
     os.lseek(descriptor, 0, os.SEEK_SET)

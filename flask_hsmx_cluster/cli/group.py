@@ -8,7 +8,7 @@ from typing import Any
 import click
 from flask.cli import AppGroup, ScriptInfo
 
-from ..core.cli.base import COMMANDS, HELP_POSITIONS, Section, get_login_name, print_error
+from ..core.cli.base import COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
 from ..core.rpc import user
 from ..entry_point import HELP, NAME
 from ..errors import ClusterError
@@ -22,7 +22,7 @@ class _ClusterGroup(AppGroup):
         info = ctx.ensure_object(ScriptInfo)
         info.load_app = partial(host_app.load, info.load_app)  # type: ignore[method-assign]
         try:
-            with user.acting(get_login_name()):
+            with user.act_as(get_login_name()):
                 return super().invoke(ctx)
         except ClusterError as error:
             print_error(error)
@@ -43,7 +43,7 @@ class _ClusterGroup(AppGroup):
 
 def _group_by_section(names: list[str]) -> dict[str, list[str]]:
     """Return commands by the title of their section. Those without one, such as a host's, come last."""
-    sections: dict[str, list[str]] = {section.value: [] for section in Section}
+    sections: dict[str, list[str]] = {section.value: [] for section in HelpSection}
     for name, (section, _order) in sorted(HELP_POSITIONS.items(), key=lambda item: item[1][1]):
         if name in names:
             sections[section.value].append(name)

@@ -9,8 +9,8 @@ from flask.cli import ScriptInfo
 
 from .. import extension
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     command,
     echo,
     print_finding,
@@ -57,7 +57,7 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     config = extension.state().config
     script = click.get_current_context().find_object(ScriptInfo)
     installer = machine.Installer(config)
-    installer.install(machine.site_of(config, script.app_import_path if script else None, environment_files), pppoe)
+    installer.install(machine.build_site(config, script.app_import_path if script else None, environment_files), pppoe)
     return _report_changes(installer)
 
 
@@ -74,7 +74,7 @@ def _uninstall(purge: bool, force: bool) -> Output:
     return _report_changes(installer)
 
 
-@command(Section.INSTALL, order=20)
+@command(HelpSection.INSTALL, order=20)
 def check() -> Output:
     """Check this machine's installation.
 

@@ -3,7 +3,7 @@
 Under systemd each line begins with its priority (sd-daemon(3)), so that ``journalctl -p warning`` works; the journal
 adds the time. Elsewhere a line has time, level and logger.
 
-``WARNING`` and above need an operator's attention. Retried operations log a failure once: see :class:`Trouble`.
+``WARNING`` and above need an operator's attention. Retried operations log a failure once: see :class:`FailureLog`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from traceback import format_exception
 from types import TracebackType
 from typing import TYPE_CHECKING
 
-from .redaction import redacted_output, without_row_values
+from .redaction import redact_output, remove_row_values
 
 if TYPE_CHECKING:
     from .health.events import EventJson
@@ -30,7 +30,7 @@ LEVEL = "HSMX_AGENT_LOG_LEVEL"
 READABLE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 #: Repeats of an unexpected error are counted instead of logged for this long.
 ERROR_REPEAT_INTERVAL_S = 3600.0
-#: Distinct causes logged per :class:`Trouble`. Further ones are only counted.
+#: Distinct causes logged per :class:`FailureLog`. Further ones are only counted.
 MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
@@ -56,30 +56,34 @@ def set_up(level: str | None = None) -> None:
     threading.excepthook = _log_uncaught_in_thread
 
 
-def plain_line(text: str) -> str:
+def sanitise_line(text: str) -> str:
     """Return a text as one line, with control characters escaped and row values of database errors removed.
 
     Any text may hold a guest's input. A :class:`.Sentence` that needs no change keeps its translation key.
     """
-    text = without_row_values(text)
+    text = remove_row_values(text)
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text) if _CONTROL.search(text) else text
 
 
 def sanitise_event(event: EventJson) -> EventJson:
     """Return an event whose texts are each a :func:`sanitise_line`. Versions 0.1 and 0.2 have stored rows' values."""
-    return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(item) for item in event["evidence"]]}
+    return {
+        **event,
+        "text": sanitise_line(event["text"]),
+        "evidence": [sanitise_line(item) for item in event["evidence"]],
+    }
 
 
 def sanitise(record: logging.LogRecord) -> bool:
     """A filter that makes each message one :func:`sanitise_line`, also those of the exceptions in a traceback."""
     with suppress(TypeError, ValueError, KeyError):  # the handler reports a malformed record
         message = record.getMessage()
-        if (line := plain_line(message)) != message:
+        if (line := sanitise_line(message)) != message:
             record.msg = line
             record.args = ()
     if record.exc_info and record.exc_info[1] is not None:
         record.exc_text = "".join(
-            part if part.startswith(_TRACEBACK_PARTS) else plain_line(redacted_output(part.rstrip("\n"))) + "\n"
+            part if part.startswith(_TRACEBACK_PARTS) else sanitise_line(redact_output(part.rstrip("\n"))) + "\n"
             for part in format_exception(*record.exc_info)
         ).rstrip("\n")
     return True
@@ -132,7 +136,7 @@ class RepeatedErrorFilter(logging.Filter):
         return True
 
 
-class Trouble:
+class FailureLog:
     """Logging for a retried operation: each cause of failure is logged once, and so is the recovery.
 
     :param over: the recovery message, without a full stop.

@@ -59,7 +59,7 @@ _OPTION = re.compile(rf"-[\w-]{{0,30}}{_LOOSE_NAME}", re.IGNORECASE)
 _VARIABLE = re.compile(rf"(?:{_SECRET_WORDS}|_key|_pass)$", re.IGNORECASE)
 
 
-def secrets_in(data: Any) -> set[str]:
+def find_secrets(data: Any) -> set[str]:
     """Return the secrets in JSON data, in each form in which a message may quote them."""
     return {
         form
@@ -75,14 +75,14 @@ def secrets_in(data: Any) -> set[str]:
     }
 
 
-def without(text: str, secrets: Collection[str]) -> str:
+def remove_secrets(text: str, secrets: Collection[str]) -> str:
     """Return a text without the given secrets."""
     for secret in sorted((secret for secret in secrets if secret in text), key=len, reverse=True):
         text = text.replace(secret, REDACTED)
     return text
 
 
-def without_row_values(text: str) -> str:
+def remove_row_values(text: str) -> str:
     """Remove the row values that a database error quotes from a text. A text without any is returned unchanged."""
     cleaned = text
     for pattern, replacement in _ROW_VALUES:
@@ -90,23 +90,23 @@ def without_row_values(text: str) -> str:
     return text if cleaned == text else cleaned
 
 
-def redacted_output(text: str, argv: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> str:
+def redact_output(text: str, argv: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> str:
     """Return the output or error of the firmware's code, without known secrets and without text that looks secret."""
     given = [value for name, value in (environment or {}).items() if _VARIABLE.search(name)]
     given += (value for option, value in pairwise(argv) if _OPTION.fullmatch(option))
     given += (value.strip("\"'") for argument in argv for _, value in _ASSIGNMENT.findall(argument))
-    secrets = secrets_in([[{"secret": value} for value in given], list(argv), list((environment or {}).values())])
-    cleaned = _ASSIGNMENT.sub(rf"\1{REDACTED}", redacted(text, secrets))
+    secrets = find_secrets([[{"secret": value} for value in given], list(argv), list((environment or {}).values())])
+    cleaned = _ASSIGNMENT.sub(rf"\1{REDACTED}", redact(text, secrets))
     return text if cleaned == text else cleaned
 
 
-def redacted(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
+def redact(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
     """Return JSON data without the given secrets, without values of secret keys, and without what looks secret."""
     if isinstance(data, str):
-        data = without_row_values(data)
+        data = remove_row_values(data)
         for pattern, replacement in _FORMS[:2]:  # first, while the URLs are whole
             data = pattern.sub(replacement, data)
-        data = without(data, secrets)
+        data = remove_secrets(data, secrets)
         for pattern, replacement in _FORMS[2:]:
             data = pattern.sub(replacement, data)
         return data.encode(errors="replace").decode()  # a plain str: a Sentence would carry its values along
@@ -116,10 +116,10 @@ def redacted(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
         return {
             key: REDACTED
             if isinstance(value, str) and _SECRET_KEY.search(str(key))
-            else redacted(value, secrets, depth + 1)
+            else redact(value, secrets, depth + 1)
             for key, value in data.items()
         }
-    return [redacted(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
+    return [redact(item, secrets, depth + 1) for item in data] if isinstance(data, list | tuple) else data
 
 
 def _iter_secrets(data: Any) -> Iterator[str]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     send,
@@ -17,7 +17,7 @@ from ..core.node.api import GetStatus
 from . import api, text
 
 
-@group("files", Section.DATA, order=20, short_help="Show and control file replication.")
+@group("files", HelpSection.DATA, order=20, short_help="Show and control file replication.")
 def files_group() -> None:
     """Show and control file replication."""
 

@@ -259,7 +259,7 @@ class Files(JsonConfig):
     UNREADABLE = "The declared directories cannot be read"
     refuses_unknown_keys = True
 
-    trees: Annotated[tuple[Annotated[Tree, tree_from], ...], REQUIRED] = ()
+    trees: Annotated[tuple[Annotated[Tree, parse_tree], ...], REQUIRED] = ()
     ssh_port: int = 22
     ssh_host_key: str = "/etc/ssh/ssh_host_ed25519_key.pub"
     rsync_port: int = 873
@@ -269,7 +269,7 @@ class Files(JsonConfig):
         check_tree_conflicts(self.trees)
 
 
-def tree_from(data: object) -> Tree:
+def parse_tree(data: object) -> Tree:
     """Parse a replicated directory from the host app's declaration.
 
     :raises ConfigError: the declaration is invalid; the message names the field.
@@ -337,17 +337,20 @@ def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:
     """
     return (
         "ssh"
-        if all((numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for version in (own_firmware, peer_firmware))
+        if all(
+            (parse_version_numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH
+            for version in (own_firmware, peer_firmware)
+        )
         else "rsync"
     )
 
 
-def numbers(firmware: str) -> tuple[int, ...]:
+def parse_version_numbers(firmware: str) -> tuple[int, ...]:
     """Return the numbers that a version begins with, ``(5, 2, 3)`` for ``v5.2.03-beta``; empty where there are none."""
     match = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
     return tuple(map(int, match[1].split("."))) if match else ()
 
 
-def declared_files(text: str) -> Files:
+def read_files_config(text: str) -> Files:
     """Return the file synchronisation's settings from the agent's configuration; the defaults if it has none."""
     return Files.from_json(text) if text else Files()

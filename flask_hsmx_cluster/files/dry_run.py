@@ -7,7 +7,7 @@ import stat
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 
-from ..core.i18n.sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000
@@ -77,7 +77,7 @@ def items(lines: Iterable[str]) -> Iterator[RsyncItem]:
         yield RsyncItem(update, path, name.endswith("/"), int(size), mode)
 
 
-def planned(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
+def summarise_dry_run(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
     """Summarise the output of a dry run.
 
     :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
@@ -98,7 +98,7 @@ def planned(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
 
 def printable_path(path: bytes) -> str:
     """Return a path as printable text."""
-    return printable_only(path[:200].decode(errors="backslashreplace"), "?")
+    return replace_unprintable(path[:200].decode(errors="backslashreplace"), "?")
 
 
 def needs_approval(

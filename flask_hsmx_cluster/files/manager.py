@@ -24,7 +24,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
-from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..core.rpc.http_client import PeerRoute
@@ -152,7 +152,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     def set_up(self) -> str:
         """Start and configure the worker, and exchange keys with the other gateway."""
         try:
-            with self._setting_up():
+            with self._lock_for_setup():
                 return self._set_up()
         finally:
             self.update_alarms()
@@ -228,9 +228,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         settings = self._cluster.require_settings()
         node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
-        routes = routes_between(settings, node_id, peer.node_id) if peer else {}
+        routes = list_peer_routes(settings, node_id, peer.node_id) if peer else {}
         kinds = [kind for kind in DIRECT_LINKS if kind in routes]
-        return [routes[kind] for kind in self._cluster.best_first(kinds, self._heartbeat.snapshot()["paths"])]
+        return [routes[kind] for kind in self._cluster.sort_links_by_health(kinds, self._heartbeat.snapshot()["paths"])]
 
     def _refresh_credentials(self) -> None:
         # A pass may fail because the peer has a new host key.
@@ -541,7 +541,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._pull({tree: None})
         return {"allowed": waiting}
 
-    def notice_role(self) -> None:
+    def on_role_change(self) -> None:
         self._wake(SET_UP_JOB)  # an active gateway must stop pulling files
 
     def declarations(self) -> list[str]:

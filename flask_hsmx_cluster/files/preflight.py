@@ -13,7 +13,7 @@ from pathlib import Path
 from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
-from .config import Files, Tree, compile_exclusions, declared_files
+from .config import Files, Tree, compile_exclusions, read_files_config
 from .ssh import parse_public_key
 from .sync_state import ACCESS_REMEDY
 
@@ -29,7 +29,7 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
     """Check programs, ssh login and directories. No finding blocks: the cluster works without files."""
     if not config.files:
         return
-    files = declared_files(config.files)
+    files = read_files_config(config.files)
     for program, package in (("rsync", "rsync"), ("ssh", "openssh-client")):
         if shutil.which(program) is None:
             yield Finding(
@@ -65,9 +65,9 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
 
 def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
-    if not config.files or not declared_files(config.files).trees:
+    if not config.files or not read_files_config(config.files).trees:
         return None
-    paths = (path for tree in declared_files(config.files).trees for path in _list_files(tree))
+    paths = (path for tree in read_files_config(config.files).trees for path in _list_files(tree))
     return sum(1 for _path in islice(paths, MAX_COUNTED_FILES))
 
 

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux.clock import boot_time_s
 from ..core.values import write
 from ..errors import ClusterError, cause_of
@@ -289,8 +289,8 @@ class Puller:
                     self._pull_paths(tree, source, paths, result)
                 return
             except SourceUnreachable as error:  # the next link resumes the transfer
-                failures.append(joined([source.host, error.message], ": "))
-        why = joined(failures, "; ") or Sentence("no link is configured")
+                failures.append(join_sentences([source.host, error.message], ": "))
+        why = join_sentences(failures, "; ") or Sentence("no link is configured")
         raise ClusterError(
             Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
             Sentence("Check its sshd or rsync daemon, and the firewalls."),
@@ -301,7 +301,7 @@ class Puller:
         if not root.is_dir():
             raise ClusterError(
                 Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
-                joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+                join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
             )
         with _report_write_errors(tree):
             for former in create_private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
@@ -317,7 +317,9 @@ class Puller:
         # Set the modes first, so that no new content lands in a file with too wide a mode.
         mode_problem = self._apply_modes(tree, changes)
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
-        plan = dry_run.planned(changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since})
+        plan = dry_run.summarise_dry_run(
+            changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since}
+        )
         _require_space(tree, plan.size)
         with self._lock:
             asks = dry_run.needs_approval(
@@ -600,7 +602,7 @@ def _read_lines(descriptor: int) -> Iterator[str]:
 
 def _extract_error_text(message: bytes) -> str:
     lines = [line for line in message.decode(errors="replace").splitlines() if line.strip()]
-    return printable_only("; ".join(lines))[:400]
+    return replace_unprintable("; ".join(lines))[:400]
 
 
 @contextlib.contextmanager

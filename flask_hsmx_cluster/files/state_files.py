@@ -16,7 +16,7 @@ from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
-from ..core.logs import Trouble
+from ..core.logs import FailureLog
 from ..errors import ClusterError, cause_of
 from .config import Tree, build_target_error, is_below, render_exclude_rules, render_path_rules
 from .rsync import USER, serve_text
@@ -42,7 +42,7 @@ class StateFiles:
         self.key = self.directory / "key"
         self.password = self.directory / "password"
         self._secret = self.directory / "secret"
-        self._unwritten: dict[str, Trouble] = {}  # write errors by tree; the write is retried at every change
+        self._unwritten: dict[str, FailureLog] = {}  # write errors by tree; the write is retried at every change
         self._lock = threading.Lock()  # held while rsync's configuration is written
         self._trees: Sequence[Tree] = ()
         self._hosts: Sequence[str] = ()
@@ -84,7 +84,7 @@ class StateFiles:
         """
         paths = sorted(paths)
         trouble = self._unwritten.setdefault(
-            tree.name, Trouble(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
+            tree.name, FailureLog(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
         )
         try:
             _write(self.get_protect_rules_path(tree), render_path_rules(paths, b"P"))

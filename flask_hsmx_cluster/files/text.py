@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ..core.health.status import Status
 from ..core.health.text import SIGNS, Kind, Row
 from ..core.i18n.formats import format_size
-from ..core.i18n.sentence import joined
+from ..core.i18n.sentence import join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext, number
 from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
@@ -114,7 +114,7 @@ def _describe_tree(tree: TreeStatus, peer: str) -> Row:
                 peer=peer,
             ),
         ),
-        "failed": ("warn", _("could not be copied: %(why)s", why=joined([tree["error"], tree["remedy"]]))),
+        "failed": ("warn", _("could not be copied: %(why)s", why=join_sentences([tree["error"], tree["remedy"]]))),
         "absent": ("warn", _("%(path)s is missing or not readable", path=tree["path"])),
         "undeclared": ("warn", _("%(peer)s does not declare this directory", peer=peer)),
         "waiting": ("plain", _("no report from %(peer)s yet", peer=peer)),

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ..core.health.alarms import Alarm
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from .config import Tree
 from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
@@ -66,7 +66,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             f"files_absent_{tree.name}",
             "warning",
             Sentence("%(path)s is missing or not readable.", path=tree.path),
-            joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+            join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
         )
     if state["unreadable"]:
         count = state["unreadable_count"]

@@ -10,7 +10,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
 from ..core.node.api import GetStatus
 from ..core.web import forms
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, page, require_valid_form, send, show_message
 from ..core.web.state import state
@@ -38,13 +38,13 @@ def _has_files(status: Status | None) -> bool:
     return bool(state().part(Files).trees or (status and STATUS.of(status)))
 
 
-@needs("view")
+@requires_permission("view")
 def files() -> PageResponse:
     """Show the status of file replication."""
     return page("files", status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def sync_files() -> PageResponse:
     """Start a full pass over the files."""
     require_valid_form(forms.ActionForm())
@@ -53,7 +53,7 @@ def sync_files() -> PageResponse:
     return redirect(url_for(".files"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def allow_deletions(name: str) -> PageResponse:
     """Approve pending deletions."""
     require_valid_form(forms.ActionForm())

@@ -21,7 +21,7 @@ from pathlib import Path
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
-from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.values import write
 from ..errors import ClusterError
 from .config import STEPS_SOCKET, Files, select_reportable_paths
@@ -285,7 +285,7 @@ def _track_or_exit(tracker: Tracker) -> None:
 
 
 def main() -> None:
-    sockets = sockets_to_agent()
+    sockets = open_agent_sockets()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)

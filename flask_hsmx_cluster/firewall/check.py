@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summarize_address_range
 from typing import Any
 
-from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..errors import ConfigError, Finding
 from .rules import Peer, Service, Use
 
@@ -59,7 +59,7 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
         covered = [] if rule.for_others else [service for service in services if rule.covers(service)]
         if not covered:
             continue
-        ports = joined(
+        ports = join_sentences(
             (
                 Sentence("%(port)s (%(use)s)", port=f"{service.port}/{service.protocol}", use=USES[service.use])
                 for service in covered
@@ -111,7 +111,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
             note = _make_printable(str(rule.get("note") or ""))
-            where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
+            where = join_sentences([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
             accept_rules.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
             raise ConfigError(
@@ -220,7 +220,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             chain=_make_printable(str(rule["chain"])),
         )
         note = _make_printable(str(rule.get("comment") or ""))
-        yield Allowed(protocol, ports or (), sources or (), joined([chain, note and f"(“{note}”)"]))
+        yield Allowed(protocol, ports or (), sources or (), join_sentences([chain, note and f"(“{note}”)"]))
 
 
 def _parse_port_ranges(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
@@ -262,4 +262,4 @@ def _get_list(data: Any, key: str) -> list[Any]:
 
 
 def _make_printable(text: str) -> str:
-    return printable_only(text[:64])
+    return replace_unprintable(text[:64])

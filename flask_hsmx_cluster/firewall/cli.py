@@ -8,8 +8,8 @@ from functools import partial
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     print_finding,
@@ -17,10 +17,10 @@ from ..core.cli.base import (
 )
 from . import text
 from .api import FirewallReport
-from .host_app import firewall_report
+from .host_app import build_firewall_report
 
 
-@group("firewall", Section.CONFIGURE, order=40, short_help="Show and check firewall rules.")
+@group("firewall", HelpSection.CONFIGURE, order=40, short_help="Show and check firewall rules.")
 def firewall() -> None:
     """Show and check firewall rules."""
 
@@ -39,7 +39,7 @@ _peers_option = click.option(
 @click.option("--format", "output_format", type=click.Choice(["table", "nft", "iptables"]), default="table")
 def _rules(peers: tuple[str, ...], output_format: str) -> Output:
     """Print the rules the other gateway needs."""
-    return Output(firewall_report(peers), partial(_print_rules, output_format))
+    return Output(build_firewall_report(peers), partial(_print_rules, output_format))
 
 
 def _print_rules(output_format: str, report: FirewallReport) -> None:
@@ -61,7 +61,7 @@ def _check(peers: tuple[str, ...]) -> Output:
 
     Lists the rules that open the cluster's ports to more than the other gateway. Exits with 1 if there are any.
     """
-    report = firewall_report(peers)
+    report = build_firewall_report(peers)
     summary = {"findings": report["findings"], "closes": report["closes"], "table": report["table"]}
     return Output(summary, lambda _summary: _print_findings(report), failed=bool(report["findings"]))
 

@@ -27,7 +27,7 @@ class HostFirewall:
     rule_functions: Sequence[FirewallRules]
 
 
-def firewall_report(peers: Sequence[str] = ()) -> FirewallReport:
+def build_firewall_report(peers: Sequence[str] = ()) -> FirewallReport:
     """Return the agent's firewall report, with the findings about the host's own rules first.
 
     :raises ConfigError: the host's function fails, or returns an invalid rule.

@@ -58,4 +58,4 @@ def format_name_set(ports: Iterable[str]) -> str:
 
     :raises ToolFailed: a name is invalid.
     """
-    return "{ " + ", ".join(f'"{nftables.checked_port(port)}"' for port in ports) + " }"
+    return "{ " + ", ".join(f'"{nftables.validate_port(port)}"' for port in ports) + " }"

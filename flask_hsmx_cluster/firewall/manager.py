@@ -12,13 +12,13 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.revisions import RevisionState
 from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused
-from ..files.config import declared_files
+from ..files.config import read_files_config
 from ..services.planner import find_conntrackd
 from ..settings.api import PortReport, ReportPorts
 from ..settings.preflight import Report
@@ -87,8 +87,8 @@ class FirewallManager(Manager):
             config.database_port,
             config.heartbeat_port,
             connections,
-            ssh=declared_files(config.files).ssh_port,
-            rsync=declared_files(config.files).rsync_port,
+            ssh=read_files_config(config.files).ssh_port,
+            rsync=read_files_config(config.files).rsync_port,
         )
 
     def maintain_table(self, coming: RevisionState | None = None) -> str:
@@ -186,8 +186,8 @@ class FirewallManager(Manager):
         assert peer is not None
         own = self._config.node_name
         port = self._config.heartbeat_port
-        routes_to_peer = routes_between(settings, own_id, peer.node_id)
-        routes_from_peer = routes_between(settings, peer.node_id, own_id)
+        routes_to_peer = list_peer_routes(settings, own_id, peer.node_id)
+        routes_from_peer = list_peer_routes(settings, peer.node_id, own_id)
         peer_services = self._list_services_to_probe()
         heard = None
         try:
@@ -219,7 +219,7 @@ class FirewallManager(Manager):
 
     @handles(ProbePorts)
     def probe_ports(self, request: ProbePorts) -> ProbeReport:
-        routes = routes_between(self._cluster.require_settings(), self._cluster.node_id, request.sender)
+        routes = list_peer_routes(self._cluster.require_settings(), self._cluster.node_id, request.sender)
         return ProbeReport(
             port_probes.probe_ports(routes, request.services), self._list_services_to_probe(), self._list_links_up()
         )

@@ -14,7 +14,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ..core.i18n.sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 from ..core.linux import nftables
 from ..core.linux.nftables import ToolFailed
 from . import dnsmasq
@@ -23,7 +23,7 @@ from . import dnsmasq
 PROXY_MARK = 0x48534D58
 
 
-class Need(Enum):
+class PortRequirement(Enum):
     """What a rule or service requires of the port that it names."""
 
     INCOMING = auto()  #: packets arrive on the port
@@ -43,7 +43,7 @@ class PortReference:
     """
 
     place: str
-    need: Need
+    need: PortRequirement
     names: frozenset[str]
     action: str = ""
     versions: tuple[int, ...] = (4, 6)
@@ -52,8 +52,13 @@ class PortReference:
         return any(fnmatchcase(port, name) for name in self.names)
 
 
-_KEYS = {"iif": Need.INCOMING, "iifname": Need.INCOMING, "oif": Need.OUTGOING, "oifname": Need.OUTGOING}
-_OPTIONS = {"-i": Need.INCOMING, "-o": Need.OUTGOING}
+_KEYS = {
+    "iif": PortRequirement.INCOMING,
+    "iifname": PortRequirement.INCOMING,
+    "oif": PortRequirement.OUTGOING,
+    "oifname": PortRequirement.OUTGOING,
+}
+_OPTIONS = {"-i": PortRequirement.INCOMING, "-o": PortRequirement.OUTGOING}
 #: IP versions by nftables family. The other families see a packet before it reaches a virtual MAC's device.
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 _WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
@@ -118,7 +123,7 @@ def _describe_action(rule: Any) -> str:
     return " ".join(sorted({key for statement in rule["expr"] for key in statement} - _WITHOUT_EFFECT))
 
 
-def _find_port_comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[Need, frozenset[str]]]:
+def _find_port_comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[PortRequirement, frozenset[str]]]:
     """Yield the port names of each match, map and verdict map below a node."""
     if isinstance(node, list):
         for child in node:
@@ -168,7 +173,9 @@ def parse_routing_references(listing: str, version: int) -> Iterator[PortReferen
     for options in (dict(pairwise(line.split())) for line in listing.splitlines()):
         if "iif" in options and options.get("fwmark") != f"{PROXY_MARK:#x}":
             names = frozenset({options["iif"]})
-            yield PortReference(f"ip -{version} rule", Need.INCOMING, names, options.get("lookup", ""), (version,))
+            yield PortReference(
+                f"ip -{version} rule", PortRequirement.INCOMING, names, options.get("lookup", ""), (version,)
+            )
 
 
 def parse_socket_references(listing: str) -> Iterator[PortReference]:
@@ -180,17 +187,19 @@ def parse_socket_references(listing: str) -> Iterator[PortReference]:
         address, _percent, port = host.partition("%")
         versions = {"0.0.0.0": (4,), "[::]": (6,), "*": (4, 6)}.get(address)
         if port and versions and number not in _DHCP_CLIENT_PORTS:
-            yield PortReference(f"ss -lnp --{row[0]} sport {number}", Need.BOTH, frozenset({port}), "", versions)
+            yield PortReference(
+                f"ss -lnp --{row[0]} sport {number}", PortRequirement.BOTH, frozenset({port}), "", versions
+            )
 
 
 def _read_dnsmasq_references() -> Iterator[PortReference]:
     for options in dnsmasq.read_running_configurations(Path("/proc")):
         binds = "bind-interfaces" in options or "bind-dynamic" in options
-        need = Need.ADDRESS if binds and "listen-address" not in options else Need.BOTH
+        need = PortRequirement.ADDRESS if binds and "listen-address" not in options else PortRequirement.BOTH
         for option in ("interface", "except-interface"):
             if option in options:
                 yield PortReference(f"dnsmasq --{option}", need, frozenset(options[option]))
 
 
 def _format_location(text: str) -> str:
-    return printable_only(text)[:120]
+    return replace_unprintable(text)[:120]

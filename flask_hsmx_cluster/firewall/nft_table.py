@@ -31,7 +31,7 @@ Record = Callable[[str, str, str, list[str]], None]
 class Nftables(Protocol):
     """The interface of :mod:`~flask_hsmx_cluster.core.linux.nftables`."""
 
-    def listed(self, name: str) -> str: ...
+    def list_table(self, name: str) -> str: ...
 
     def replace_table(self, name: str, body: str) -> None: ...
 
@@ -106,13 +106,13 @@ class NftTable:
     def _write_table(self, body: str) -> str:
         if body == self._body == "":
             return "no other gateway yet"
-        present = self._kernel.listed(TABLE)
+        present = self._kernel.list_table(TABLE)
         if body and body == self._body and present == self._listing:
             return "in place"
         lost = body == self._body
         if body or present:
             self._kernel.replace_table(TABLE, body)
-        self._listing = self._kernel.listed(TABLE) if body else ""
+        self._listing = self._kernel.list_table(TABLE) if body else ""
         self._body = body
         if lost:
             self._record(

@@ -9,7 +9,7 @@ from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.http_client import REFUSED, PeerRoute, reachable
 from ..errors import Finding
-from ..files.config import declared_files
+from ..files.config import read_files_config
 from ..settings.preflight import GatewayInfo
 from .check import USES
 from .peer_api import PortResult
@@ -92,7 +92,7 @@ def check_files(
 
     :param config: this gateway's; both have the same ports for files.
     """
-    files = declared_files(config.files)
+    files = read_files_config(config.files)
     used = services([own.firmware, peer.firmware], ssh=files.ssh_port, rsync=files.rsync_port)
     results = probe_ports(routes, [service for service in used if service.use in (Use.SSH, Use.RSYNC)])
     yield from check_probe_results(results, routes, own.name, peer.name, config)

@@ -13,7 +13,7 @@ from typing import Literal, TypedDict
 
 from ..core.settings.model import LinkKind, Settings
 from ..core.values import Address
-from ..files.config import FIRST_WITH_SSH, numbers
+from ..files.config import FIRST_WITH_SSH, parse_version_numbers
 
 Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
@@ -101,7 +101,7 @@ def services(
     :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
     :param connections: conntrackd is enabled.
     """
-    versions = [numbers(firmware) for firmware in firmwares]
+    versions = [parse_version_numbers(firmware) for firmware in firmwares]
     with_ssh = any(not version or version >= FIRST_WITH_SSH for version in versions)
     return (
         Service(Use.SETTINGS, "tcp", http),

@@ -9,12 +9,12 @@ from flask import Blueprint, Response, jsonify, request
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..core.web.page import PageResponse, json_error, page, send
+from ..core.web.page import PageResponse, build_json_error, page, send
 from ..errors import AgentUnavailable, ClusterError
 from . import text
-from .host_app import firewall_report
+from .host_app import build_firewall_report
 from .rules import MOST_PEERS
 
 #: Functions that the templates call. Hosts override templates, so these names must not change.
@@ -34,7 +34,7 @@ def register(blueprint: Blueprint) -> None:
     add_menu_entry(MenuEntry(SETTINGS_MENU, 50, Sentence("Firewall rules"), "firewall"))
 
 
-@needs("view")
+@requires_permission("view")
 def firewall_page() -> PageResponse:
     """Show the rules, and findings about rules that allow more."""
     status = send(GetStatus())
@@ -42,7 +42,7 @@ def firewall_page() -> PageResponse:
     problem = None
     report = None
     try:
-        report = firewall_report(peers)
+        report = build_firewall_report(peers)
     except ClusterError as error:
         if isinstance(error, AgentUnavailable):
             raise
@@ -59,13 +59,13 @@ def firewall_page() -> PageResponse:
     return html, 200 if problem is None else 422
 
 
-@needs("view")
+@requires_permission("view")
 def api_get_firewall() -> Response:
     """Return the firewall rules and findings as JSON."""
     try:
-        return jsonify(firewall_report(_read_requested_peers()))
+        return jsonify(build_firewall_report(_read_requested_peers()))
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)
 
 
 def _read_requested_peers() -> list[str]:

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from ..core.health.events import EventJson
-from ..core.i18n.sentence import Sentence, keys_in, restored
-from ..core.logs import plain_line
+from ..core.i18n.sentence import Sentence, collect_sentence_keys, restore_sentences
+from ..core.logs import sanitise_line
 from ..core.values import between, max_length
 from ..errors import RequestRefused, cause_of
 from ..models import MAX_EVENTS
@@ -156,7 +156,14 @@ class Archive:
             db.executemany(
                 "INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)",
                 [
-                    (number, event["id"], at, event["kind"], event["severity"], json.dumps([event, keys_in(event)]))
+                    (
+                        number,
+                        event["id"],
+                        at,
+                        event["kind"],
+                        event["severity"],
+                        json.dumps([event, collect_sentence_keys(event)]),
+                    )
                     for at, event in events
                 ],
             )
@@ -318,8 +325,12 @@ def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
 
 def _parse_event(body: str) -> ArchivedEvent:
     """Parse a stored event, and remove the database row values that versions 0.1 and 0.2 put in its texts."""
-    event: ArchivedEvent = restored(*json.loads(body))
-    return {**event, "text": plain_line(event["text"]), "evidence": [plain_line(line) for line in event["evidence"]]}
+    event: ArchivedEvent = restore_sentences(*json.loads(body))
+    return {
+        **event,
+        "text": sanitise_line(event["text"]),
+        "evidence": [sanitise_line(line) for line in event["evidence"]],
+    }
 
 
 def _is_corruption(error: Exception) -> bool:

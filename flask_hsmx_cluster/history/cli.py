@@ -13,16 +13,16 @@ from flask.cli import with_appcontext
 
 from ..core.cli.base import (
     Command,
+    HelpSection,
     Output,
-    Section,
+    add_to_help_section,
     command,
     echo,
-    listed_in,
     print_json,
     send,
     wants_json,
 )
-from ..core.cli.options import int_range
+from ..core.cli.options import make_int_range
 from ..core.i18n.translate import format_time
 from ..core.linux import file_io
 from ..core.node.api import EventList, EventQuery, ListEvents
@@ -39,8 +39,8 @@ _span_option = click.option(
 )
 
 
-@command(Section.STATE, order=20)
-@click.option("--limit", type=int_range(EventQuery, "limit"), default=20, show_default=True)
+@command(HelpSection.STATE, order=20)
+@click.option("--limit", type=make_int_range(EventQuery, "limit"), default=20, show_default=True)
 @click.option("--before", type=int, help="Only events older than this id.")
 def events(limit: int, before: int | None) -> Output:
     """List events, newest first."""
@@ -56,7 +56,7 @@ def _print_events(reply: EventList) -> None:
             echo(f"{'':4}- {line}")
 
 
-@listed_in(Section.STATE, order=30)
+@add_to_help_section(HelpSection.STATE, order=30)
 @click.command("watch", cls=Command, short_help="Print events as they happen.")
 @click.option("--after", type=click.IntRange(min=0), help="Start after this event. Default: only new events.")
 @click.option("--once", is_flag=True, help="Print the position to continue from, and exit.")
@@ -79,10 +79,10 @@ def watch(after: int | None, once: bool) -> None:
             time.sleep(WATCH_INTERVAL_S)
 
 
-@command(Section.STATE, order=40)
+@command(HelpSection.STATE, order=40)
 @_span_option
-@click.option("--limit", type=int_range(api.GetHistory, "limit"), default=20, show_default=True)
-@click.option("--before", type=int_range(api.GetHistory, "before"), help="Continue an earlier list.")
+@click.option("--limit", type=make_int_range(api.GetHistory, "limit"), default=20, show_default=True)
+@click.option("--before", type=make_int_range(api.GetHistory, "before"), help="Continue an earlier list.")
 def history(span: str, limit: int, before: int | None) -> Output:
     """Show roles and incidents over time."""
     request = (
@@ -110,7 +110,7 @@ def _print_history(span: str, history: api.History) -> None:
         echo(f"! {history['problem']}")
 
 
-@command(Section.STATE, order=50)
+@command(HelpSection.STATE, order=50)
 @click.argument("link", metavar="[ID]", default="")
 def incident(link: str) -> Output:
     """Show an incident of both gateways.
@@ -141,7 +141,7 @@ def _print_incident(incident: api.IncidentDetails) -> None:
         echo(f"! {incident['problem']}")
 
 
-@command(Section.STATE, order=60)
+@command(HelpSection.STATE, order=60)
 @_span_option
 def graphs(span: str) -> Output:
     """Show round trip, loss, lag and WAL kept.
@@ -157,7 +157,7 @@ def _print_graphs(graphs: api.Graphs) -> None:
         echo(f"{title}: {', '.join(f'{label.lower()} {value}' for label, value in figures) or 'no values'}")
 
 
-@command(Section.STATE, order=90)
+@command(HelpSection.STATE, order=90)
 @click.option(
     "--output",
     type=click.Path(dir_okay=False, path_type=Path),

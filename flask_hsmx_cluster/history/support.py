@@ -17,7 +17,7 @@ from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.node.cluster import Cluster
 from ..core.node.peer import PeerRPC
-from ..core.redaction import redacted, secrets_in
+from ..core.redaction import find_secrets, redact
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import to_dict
 from ..core.settings.revisions import Revision
@@ -26,7 +26,7 @@ from ..core.values import write
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..replication.quarantine.masking import mask_event, mask_status
 from ..settings.api import CurrentSettings
-from ..settings.credentials import without_tokens
+from ..settings.credentials import mask_webhook_tokens
 from . import machine
 from .api import GetSupportPart, SupportPart
 from .archive import ArchivedEvent, to_event_json
@@ -101,7 +101,7 @@ class SupportParts:
         self._readers: dict[str, Callable[[], object]] = {
             "versions": lambda: machine.versions(self._config.firmware_version),
             "status": lambda: mask_status(get_status()),
-            "settings": lambda: without_tokens(get_settings()),
+            "settings": lambda: mask_webhook_tokens(get_settings()),
             "configuration": self._read_configuration,
             "journal": _read_journal,
         }
@@ -140,7 +140,7 @@ class SupportParts:
         return self._redact([_mask_texts(event) for event in events])
 
     def _redact(self, content: object) -> SupportPart:
-        part: SupportPart = {"content": redacted(content, self._collect_secrets())}
+        part: SupportPart = {"content": redact(content, self._collect_secrets())}
         if len(json.dumps(part)) > MAX_PART_BYTES:
             raise RequestRefused(
                 Sentence("This part is too large for the support file."),
@@ -153,7 +153,7 @@ class SupportParts:
         store = self._store
         config = self._config
         revision_state = self._cluster.revision_state()
-        secrets = secrets_in([config.database_url, json.loads(config.services or "{}")])
+        secrets = find_secrets([config.database_url, json.loads(config.services or "{}")])
         for key in (*store.keys(), *store.retired_keys()):
             secrets |= {key.secret.hex(), base64.b64encode(key.secret).decode()}
         present = (
@@ -162,7 +162,7 @@ class SupportParts:
             else ()
         )
         former = {}
-        for digest in store.revisions.kept_revisions(revision_state.lineage if revision_state else ()).values():
+        for digest in store.revisions.list_stored_revisions(revision_state.lineage if revision_state else ()).values():
             with suppress(ClusterError):  # a damaged revision must not prevent the file
                 former[digest] = (
                     self._secrets_by_revision[digest]
@@ -184,7 +184,7 @@ def _mask_texts(event: ArchivedEvent) -> ArchivedEvent:
 
 
 def _list_revision_secrets(revision: Revision) -> set[str]:
-    return secrets_in(to_dict(revision.settings))
+    return find_secrets(to_dict(revision.settings))
 
 
 def _read_journal() -> JournalPart:

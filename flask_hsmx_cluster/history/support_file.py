@@ -12,7 +12,7 @@ from ..core import values
 from ..core.health.status import PeerStatus
 from ..core.linux.clock import wall_time
 from ..core.node.api import GetStatus
-from ..core.redaction import redacted, secrets_in
+from ..core.redaction import find_secrets, redact
 from ..core.rpc.request import ControlRequest, Reply
 from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError
@@ -143,18 +143,18 @@ def _add_without_agent(content: SupportFile, failure: ClusterError) -> None:
     secrets = _find_secrets()
     added = set()
     if own["versions"] is None:
-        own["versions"] = redacted(machine.versions(_read_firmware_version()), secrets)
+        own["versions"] = redact(machine.versions(_read_firmware_version()), secrets)
         added.add("versions")
     if own["journal"] is None and (lines := machine.journal()):
-        own["journal"] = {"systemd": redacted(lines, secrets), "agent": []}
+        own["journal"] = {"systemd": redact(lines, secrets), "agent": []}
         added.add("journal")
         content["note"] += f" {NOT_SEARCHED}"
-    content["agent_error"] = redacted(failure.as_dict(), secrets)
+    content["agent_error"] = redact(failure.as_dict(), secrets)
     missing = [gap for gap in content["missing"] if gap["gateway"] != own["name"] or gap["part"] not in added]
     for gap in missing:
         if (gap["gateway"], gap["part"]) == (own["name"], "journal"):
             gap["why"] = UNREAD_JOURNAL
-    content["missing"] = redacted(missing, secrets)
+    content["missing"] = redact(missing, secrets)
 
 
 def _read_firmware_version() -> str:
@@ -167,7 +167,7 @@ def _read_firmware_version() -> str:
 def _find_secrets() -> set[str]:
     """Return the secrets of the app's configuration. The journal may quote them, if the app failed to load."""
     config = {key: value for key, value in current_app.config.items() if isinstance(value, str)}
-    secrets = secrets_in([config, {"secret": current_app.secret_key}])
+    secrets = find_secrets([config, {"secret": current_app.secret_key}])
     with suppress(ClusterError):
-        secrets |= secrets_in(host_database().url())
+        secrets |= find_secrets(host_database().url())
     return secrets

@@ -10,7 +10,7 @@ from flask import Blueprint, Response, abort, render_template, request
 
 from ..core.i18n.sentence import Sentence
 from ..core.node.api import ListEvents
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.masks import add_mask
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, page, send
@@ -64,7 +64,7 @@ def _mask_incident(details: IncidentDetails) -> IncidentDetails:
     return {**details, "events": [mask_event(event) for event in details["events"]]}
 
 
-@needs("view")
+@requires_permission("view")
 def events() -> PageResponse:
     """Show this gateway's events, newest first, with the evidence."""
     before = _read_cursor_argument()
@@ -73,7 +73,7 @@ def events() -> PageResponse:
     return page("events", events=listed_events, before=before, older=older)
 
 
-@needs("view")
+@requires_permission("view")
 def history() -> PageResponse:
     """Show the role timeline, the graphs and the incidents of a time span."""
     before = _read_cursor_argument()
@@ -98,7 +98,7 @@ def fetch_strip() -> History | None:
         return None
 
 
-@needs("view")
+@requires_permission("view")
 def strip_part() -> Response:
     """Return only the role timeline, for the page's refresh script; 304 if it is unchanged."""
     response = Response(render_template("hsmx_cluster/parts/history_strip.html", strip_only=True))
@@ -107,7 +107,7 @@ def strip_part() -> Response:
     return response
 
 
-@needs("view")
+@requires_permission("view")
 def incident(link: str) -> PageResponse:
     """Show the incident of an event, with both gateways' events merged by time."""
     if not re.fullmatch(INCIDENT_ID, link):
@@ -115,7 +115,7 @@ def incident(link: str) -> PageResponse:
     return page("history_incident", incident=send(GetIncident(id=link)))
 
 
-@needs("administer")
+@requires_permission("administer")
 def support() -> Response:
     """Return the support file as a download."""
     response = Response(json.dumps(support_file.collect(), indent=1), mimetype="application/json")
@@ -123,7 +123,7 @@ def support() -> Response:
     return response
 
 
-@needs("administer")
+@requires_permission("administer")
 def api_support() -> Response:
     """Return the support file under the path of the REST API."""
     return support()

@@ -27,7 +27,7 @@ from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError, Finding, FindingJson, cause_of
 from ..pppoe import pppd
 from ..replication import commands as database
-from ..replication.manager import link_addresses
+from ..replication.manager import list_link_addresses
 from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
 from ..version import __version__
@@ -116,7 +116,7 @@ class Machine:
 
     def links(self) -> list[str]:
         """Return this gateway's own addresses on the links."""
-        return link_addresses(self.settings, self.status["node"]["id"]) if self.settings and self.status else []
+        return list_link_addresses(self.settings, self.status["node"]["id"]) if self.settings and self.status else []
 
 
 def check_machine() -> MachineReport:

@@ -21,14 +21,14 @@ from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.health.status import Status
-from ..core.i18n.sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 from ..core.linux.interpreter import module_command
-from ..core.redaction import redacted, secrets_in
+from ..core.redaction import find_secrets, redact
 from ..core.web.state import EXTENSION_KEY
 from ..errors import ClusterError, ConfigError, Finding
-from ..startup.config import LAST_GOOD, AppConfig, read_saved
+from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, Failure
-from ..web.read_only import is_refusal
+from ..web.read_only import is_refused_write
 from . import unit
 
 #: The commands that work without the app, each with its subcommands.
@@ -105,7 +105,7 @@ def describe_failure(error: BaseException) -> Failure:
         return Failure(_redacted_first_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
     if isinstance(error, click.ClickException):
         error = error.__context__ or error
-    refusal = next(filter(is_refusal, _walk_causes(error)), None)
+    refusal = next(filter(is_refused_write, _walk_causes(error)), None)
     error = refusal or error
     frames = [
         frame
@@ -129,8 +129,8 @@ def _walk_causes(error: BaseException | None) -> Iterator[BaseException]:
 
 
 def _redacted_first_line(text: str) -> str:
-    line = redacted(text.strip().partition("\n")[0], secrets_in(dict(os.environ)))
-    return printable_only(line)[:MAX_CAUSE_LENGTH].rstrip(".")
+    line = redact(text.strip().partition("\n")[0], find_secrets(dict(os.environ)))
+    return replace_unprintable(line)[:MAX_CAUSE_LENGTH].rstrip(".")
 
 
 def needs_app(args: Sequence[str]) -> bool:
@@ -155,7 +155,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
         info.load_app = fail  # type: ignore[method-assign]
         if optional:
             with suppress(ConfigError):  # the app's own error says more
-                context.with_resource(make_substitute(describe_failure(error)).app_context())
+                context.with_resource(make_substitute_app(describe_failure(error)).app_context())
         return None
 
 
@@ -174,10 +174,10 @@ def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
         timer.cancel()
 
 
-def make_substitute(failure: Failure | None) -> Flask:
+def make_substitute_app(failure: Failure | None) -> Flask:
     """Return an app that has nothing but the extension, set up from the last good configuration."""
     state_dir = find_state_dir()
-    saved = read_saved(state_dir, to_run=False)
+    saved = read_saved_config(state_dir, to_run=False)
     app = Flask(__name__)
     app.config[ConfigVars.STATE_DIR] = state_dir
     app.config[ConfigVars.CONTROL_SOCKET] = os.environ.get(ConfigVars.CONTROL_SOCKET)

@@ -315,7 +315,7 @@ def _require_root() -> None:
         raise RequestRefused("Only root may do this.", "Run it as root, for example with sudo.")
 
 
-def site_of(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
+def build_site(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the unit, for the current app and environment.
 
     :param environment_files: empty: those that the installed unit has.

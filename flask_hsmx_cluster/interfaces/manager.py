@@ -6,7 +6,7 @@ from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
-from .other_managers import check_forwarding, check_managers, describe_manager, managers_of
+from .other_managers import check_forwarding, check_managers, describe_manager, find_managers_for_settings
 
 #: Periods of the jobs, s.
 RESTORE_INTERVAL_S = 5.0
@@ -35,7 +35,7 @@ class InterfaceManager(Manager):
         if (settings := self._cluster.settings()) is None:
             self._alarms = []
             return "not in a cluster"
-        managers = managers_of(settings)
+        managers = find_managers_for_settings(settings)
         findings = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
         self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
         self.update_alarms()

@@ -291,7 +291,7 @@ def _read_text(path: Path | str) -> str:
         os.close(descriptor)
 
 
-def managers_of(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
+def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
     """Return the programs that configure the shared ports or the links, or that list shared addresses."""
     wanted = topology.shared_by_port(settings)
     ends = {
@@ -353,7 +353,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
 
 def check_forwarding(settings: Settings) -> Iterator[Finding]:
     """Warn of a port that sends router advertisements but does not forward packets."""
-    for name in topology.advertisements_by_port(settings):
+    for name in topology.build_advertisements(settings):
         if forwards(name, 6) is False:
             yield Finding(
                 "not_forwarding",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from flask import Blueprint, Response, jsonify
 
 from ..core.web import page
-from ..core.web.access import needs
-from ..core.web.page import json_error, send
+from ..core.web.access import requires_permission
+from ..core.web.page import build_json_error, send
 from ..errors import ClusterError
 from ..settings import interface_edit
 from ..settings.api import GetSettings
@@ -19,7 +19,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/api/interfaces", "api_get_interfaces", api_interfaces, methods=["GET"])
 
 
-@needs("view")
+@requires_permission("view")
 def api_interfaces() -> Response:
     """Return the configured and the current addresses of both gateways."""
     try:
@@ -27,4 +27,4 @@ def api_interfaces() -> Response:
             build_report(require_formed(send(GetSettings())), page.ports(), *interface_edit.fetch_peer_ports(send))
         )
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)

@@ -8,8 +8,8 @@ from contextlib import suppress
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     command,
     echo,
     may_prompt,
@@ -17,7 +17,7 @@ from ..core.cli.base import (
     send,
     wants_json,
 )
-from ..core.cli.options import Parsed, yes_option
+from ..core.cli.options import ParsedOption, yes_option
 from ..core.i18n.formats import format_duration, strip_prefix_length
 from ..core.node.api import GetStatus
 from ..core.settings import model as settings
@@ -26,24 +26,24 @@ from ..core.settings.model import LinkKind
 from ..errors import ClusterError
 from ..settings import fields, parsing
 from ..settings.api import GetSettings, PreflightReport, RunPreflight
-from ..settings.cli_options import Time, link_options
+from ..settings.cli_options import DurationType, add_link_options
 from ..settings.cli_saving import (
     require_valid,
 )
 from . import api, text
 
 
-@command(Section.MEMBERSHIP, order=20)
+@command(HelpSection.MEMBERSHIP, order=20)
 @click.option(
     "--virtual-ip",
     "virtual_ips",
     multiple=True,
     required=True,
-    type=Parsed("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.virtual_ip),
+    type=ParsedOption("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.parse_virtual_ip),
     help="Address that is always on the active gateway. Give one or two.",
 )
-@link_options
-@click.option("--heartbeat-ms", type=Time("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
+@add_link_options
+@click.option("--heartbeat-ms", type=DurationType("ms"), default=settings.HEARTBEAT_MS[1], show_default=True)
 @click.option(
     "--ping-pongs",
     type=int,
@@ -51,14 +51,14 @@ from . import api, text
     show_default=True,
     help="Failed probes on each link before a failover.",
 )
-@click.option("--lease-s", type=Time("s"), default=settings.LEASE_S[1], show_default=True)
+@click.option("--lease-s", type=DurationType("s"), default=settings.LEASE_S[1], show_default=True)
 @click.option(
-    "--boot-hold-s", type=Time("s"), default=settings.BOOT_HOLD_S[1], show_default=True, help="Start-up delay."
+    "--boot-hold-s", type=DurationType("s"), default=settings.BOOT_HOLD_S[1], show_default=True, help="Start-up delay."
 )
-@click.option("--announce-refresh-s", type=Time("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
+@click.option("--announce-refresh-s", type=DurationType("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
 @click.option(
     "--stale-wait",
-    type=Parsed("SECONDS|never", parsing.stale_wait),
+    type=ParsedOption("SECONDS|never", parsing.parse_stale_wait),
     default=str(settings.STALE_WAIT_S[1]),
     show_default=True,
     help="Extra wait of a gateway that starts alone if its data may be outdated.",
@@ -67,7 +67,7 @@ from . import api, text
     "--reference",
     "references",
     multiple=True,
-    type=Parsed("ADDRESS", lambda typed: str(fields.reference(typed))),
+    type=ParsedOption("ADDRESS", lambda typed: str(fields.parse_reference(typed))),
     help="Address that a healthy gateway can reach. Give up to four.",
 )
 def create(
@@ -120,7 +120,7 @@ def _group_addresses_by_kind(
     return {kind: end for kind, end in ends.items() if end}
 
 
-@command(Section.MEMBERSHIP, order=30)
+@command(HelpSection.MEMBERSHIP, order=30)
 def pairing_code() -> Output:
     """Print a new pairing code."""
     return Output(send(api.CreatePairingCode()), _print_code)
@@ -131,10 +131,10 @@ def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDR
     echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
 
-@command(Section.MEMBERSHIP, order=40)
-@click.argument("address", type=Parsed("ADDRESS[:PORT]", fields.peer))
+@command(HelpSection.MEMBERSHIP, order=40)
+@click.argument("address", type=ParsedOption("ADDRESS[:PORT]", fields.parse_peer_address))
 @click.argument("code", default="-")
-@link_options
+@add_link_options
 @yes_option
 def join(
     address: str, code: str, sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None, yes: bool
@@ -188,7 +188,7 @@ def _print_preview(preview: api.JoinPreview) -> bool:
     return True
 
 
-@command(Section.MEMBERSHIP, order=60)
+@command(HelpSection.MEMBERSHIP, order=60)
 @click.option(
     "--force",
     is_flag=True,
@@ -209,7 +209,7 @@ def leave(force: bool, yes: bool) -> Output:
     return Output(reply, text.describe_departure(status, reply["peer_informed"]))
 
 
-@command(Section.MEMBERSHIP, order=50)
+@command(HelpSection.MEMBERSHIP, order=50)
 @yes_option
 def replace(yes: bool) -> Output:
     """Replace a gateway that is gone for good.
@@ -229,7 +229,7 @@ def _print_replaced(result: api.ReplaceResult) -> None:
     _print_code(result)
 
 
-@command(Section.MEMBERSHIP, order=10)
+@command(HelpSection.MEMBERSHIP, order=10)
 def preflight() -> Output:
     """Check this gateway without changing it."""
     report = send(RunPreflight(settings=send(GetSettings())["settings"]))

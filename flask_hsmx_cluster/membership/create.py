@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from ..core.agent_config import AgentConfig
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import wall_time
-from ..core.node.cluster import Cluster, new_key
+from ..core.node.cluster import Cluster, generate_cluster_key
 from ..core.rpc.dispatch import handles
 from ..core.settings import revisions
 from ..core.settings.model import from_dict
@@ -47,9 +47,9 @@ class CreateHandler:
     def create_cluster(self, request: api.CreateCluster) -> api.PairingCode:
         cluster = self._cluster
         with cluster.change():
-            cluster.require_unformed()
+            cluster.require_standalone()
             former_id = cluster.node_id
-            cluster.become_own_machine()
+            cluster.reset_cloned_identity()
             settings = from_dict(
                 complete_settings(request.settings, None, cluster.node_id, self._config.node_name, former_id)
             )
@@ -67,9 +67,11 @@ class CreateHandler:
             if report.blocking:
                 raise ChecksFailed(report.findings)
             with self._replication.preparing_new_cluster() if self._replication else nullcontext():
-                key = new_key()
+                key = generate_cluster_key()
                 self._store.forget_cluster()
-                revision = revisions.draft(None, settings, cluster.node_id, self._config.node_name, wall_time(), key)
+                revision = revisions.draft_revision(
+                    None, settings, cluster.node_id, self._config.node_name, wall_time(), key
+                )
                 with cluster.state_lock:
                     cluster.apply_settings(RevisionState(revision), keys=[key], claim=True)
             self._store.record("created", "info", Sentence("A cluster was created on this gateway."))

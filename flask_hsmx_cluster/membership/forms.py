@@ -11,7 +11,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.settings.json_form import (
     LinkEndJson,
 )
-from ..core.web.form_fields import Ports, clean, parsed_by, required
+from ..core.web.form_fields import Ports, clean, make_parser_validator, make_required_validator
 from ..core.web.forms import ClusterForm
 from ..settings import fields
 from ..settings.forms import LINK_KINDS, EndForm
@@ -21,9 +21,13 @@ class JoinForm(ClusterForm):
     """Join the cluster of another gateway."""
 
     address = StringField(
-        filters=[clean], validators=[required(Sentence("Enter the other gateway's address.")), parsed_by(fields.peer)]
+        filters=[clean],
+        validators=[
+            make_required_validator(Sentence("Enter the other gateway's address.")),
+            make_parser_validator(fields.parse_peer_address),
+        ],
     )
-    code = StringField(filters=[clean], validators=[required(Sentence("Enter the pairing code."))])
+    code = StringField(filters=[clean], validators=[make_required_validator(Sentence("Enter the pairing code."))])
     sync = FormField(EndForm)
     backup = FormField(EndForm)
     service = FormField(EndForm)
@@ -47,7 +51,7 @@ class JoinForm(ClusterForm):
             case ["address" | "code" as name]:
                 return self[name]
             case ["links", kind, _node, *rest] if kind in LINK_KINDS:
-                return self[kind].form.field_at(rest)
+                return self[kind].form.find_field(rest)
             case ["ends", kind, *rest] if kind in LINK_KINDS:
-                return self[kind].form.field_at(rest)
+                return self[kind].form.find_field(rest)
         return None

@@ -7,7 +7,7 @@ import time
 from ..core.agent_config import AgentConfig
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.node.cluster import Cluster
-from ..files.config import declared_files
+from ..files.config import read_files_config
 from ..files.preflight import host_key
 from ..settings.preflight import MIN_PROTOCOL, GatewayInfo
 from ..version import PROTOCOL, __version__
@@ -30,5 +30,5 @@ def describe_this_gateway(cluster: Cluster, heartbeat: HeartbeatService, config:
         in_cluster=cluster.peer() is not None,
         ports=tuple(heartbeat.ports()),
         machine=digest(cluster.machine_id()),
-        host_key=digest(host_key(declared_files(config.files))),
+        host_key=digest(host_key(read_files_config(config.files))),
     )

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..core.agent_config import AgentConfig
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.values import Text, between, max_length, read
 from ..errors import ClusterError, Finding
 from ..files.preflight import MAX_COUNTED_FILES, count_files
@@ -74,7 +74,7 @@ def check_join_direction(own: Inventory, peer: Inventory, peer_name: str) -> Ite
     if _is_known_to_exceed(own.files, peer.files):
         texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
     if texts:
-        yield Finding("joiner_has_more", joined(texts), _REVERSE_REMEDY, blocking=False)
+        yield Finding("joiner_has_more", join_sentences(texts), _REVERSE_REMEDY, blocking=False)
     if (own.rows is None) != (peer.rows is None) and None in (own.database_bytes, peer.database_bytes):
         yield Finding(
             "rows_unknown",

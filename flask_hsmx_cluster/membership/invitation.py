@@ -11,13 +11,13 @@ from dataclasses import dataclass, replace
 from ..core.agent_config import AgentConfig
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.i18n.sentence import Sentence, with_keys
+from ..core.i18n.sentence import Sentence, add_sentence_keys
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.api import RelayedMessage
 from ..core.node.cluster import Cluster
-from ..core.node.handlers import answer_relayed
+from ..core.node.handlers import answer_relayed_message
 from ..core.node.manager import Manager
-from ..core.node.peer import NOT_UNDERSTOOD, routes_between
+from ..core.node.peer import NOT_UNDERSTOOD, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.client import read_json
 from ..core.rpc.dispatch import Dispatcher, handles
@@ -133,7 +133,7 @@ class InvitationManager(Manager):
 
     @handles(api.RelayPairingMessage)
     def relay_pairing_message(self, request: api.RelayPairingMessage) -> RelayedMessage:
-        return answer_relayed(request.message, self.receive)
+        return answer_relayed_message(request.message, self.receive)
 
     def receive(self, data: bytes) -> bytes:
         """Return the answer to a message of the public pairing endpoint."""
@@ -188,7 +188,7 @@ class InvitationManager(Manager):
                 Sentence("For details, run `journalctl -u hsmx-cluster-agent` on the other gateway."),
             )
             answer = {"ok": False, "error": refusal.as_dict()}
-        return json.dumps(with_keys(answer)).encode()
+        return json.dumps(add_sentence_keys(answer)).encode()
 
     def _read_request(self, payload: bytes) -> PairingRequest[object]:
         try:
@@ -246,7 +246,7 @@ class InvitationManager(Manager):
     def start_echo(self, request: pairing_api.StartEcho) -> None:
         joiner = self._require_joiner(request.sender)
         own_id = self._cluster.node_id
-        routes = routes_between(self._build_settings_with_joiner(joiner), own_id, request.sender)
+        routes = list_peer_routes(self._build_settings_with_joiner(joiner), own_id, request.sender)
         if self._echo_window is not None:
             self._echo_window.result()  # wait for the previous echo test: each test uses threads and sockets
         self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
@@ -272,7 +272,7 @@ class InvitationManager(Manager):
         report.add("disk", list(checks.check_disk(self._config.state_dir)))
         report.add("versions", list(checks.check_versions(own, joiner.facts)))
         report.add("port_names", list(checks.check_port_names(settings, own, joiner.facts)))
-        routes = routes_between(settings, own.node_id, request.sender)
+        routes = list_peer_routes(settings, own.node_id, request.sender)
         report.add("http", list(checks.check_http(routes, joiner.facts)))
         report.add("database", list(self._check_database(joiner, settings)))
         if report.blocking:
@@ -287,7 +287,7 @@ class InvitationManager(Manager):
             else:
                 name = self._config.node_name
                 key = cluster.signing_key()
-                drafted = revisions.draft(revision_state, settings, own.node_id, name, wall_time(), key)
+                drafted = revisions.draft_revision(revision_state, settings, own.node_id, name, wall_time(), key)
                 prepared = revisions.prepare(revision_state, drafted)
                 self._store.save_revision_state(prepared)
                 revision = drafted
@@ -304,10 +304,10 @@ class InvitationManager(Manager):
         """Repeat the joiner's database checks, and check that its database is reachable."""
         own = self._survey_own_database(settings)
         other = GatewayData(joiner.facts.name, joiner.database)
-        yield from replication_preflight.check_own(own)
-        yield from replication_preflight.check_both(joiner=other, creator=own)
+        yield from replication_preflight.check_one_gateway(own)
+        yield from replication_preflight.check_both_gateways(joiner=other, creator=own)
         if own.database is not None and joiner.database is not None:
-            routes = routes_between(settings, self._cluster.node_id, joiner.facts.node_id)
+            routes = list_peer_routes(settings, self._cluster.node_id, joiner.facts.node_id)
             yield from replication_preflight.check_port(routes, joiner.database.port, joiner.facts.name)
 
     @handles(pairing_api.CommitJoin)
@@ -321,7 +321,7 @@ class InvitationManager(Manager):
             revision_state = cluster.require_revision_state()
             if revision_state.applied.digest != digest:
                 former_peer = self._store.peer()
-                applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
+                applied = revisions.record_peer_revision(revisions.apply(revision_state, digest), digest)
                 self._store.set_peer(
                     PeerInfo(
                         joiner_id,

@@ -16,7 +16,7 @@ from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from ..core.node.peer import PeerRPC, Recipient, routes_between
+from ..core.node.peer import PeerRPC, Recipient, list_peer_routes
 from ..core.node.scheduler import Periodic
 from ..core.rpc.client import read_json, result_from_dict
 from ..core.rpc.dispatch import handles
@@ -29,13 +29,13 @@ from ..core.store.store import MAX_RETIRED_KEYS, NodeStore
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
 from ..files.preflight import check_files
 from ..firewall import port_probes
-from ..interfaces.other_managers import check_managers, managers_of
+from ..interfaces.other_managers import check_managers, find_managers_for_settings
 from ..replication.manager import ReplicationManager
 from ..replication.prepare import preflight as replication_preflight
 from ..replication.prepare.preflight import GatewayData, SurveyedDatabase
 from ..settings import checks, rules
 from ..settings.checks import EchoWindow
-from ..settings.credentials import without_passwords
+from ..settings.credentials import strip_passwords
 from ..settings.preflight import GatewayInfo, Report
 from . import api, inventory, pairing, pairing_api, peer_api
 from .cloned_image import check_image
@@ -168,7 +168,7 @@ class JoinManager(Manager):
         if self._replication is not None:
             warnings += self._replication.await_replication_start()
         return {
-            "settings": without_passwords(to_dict(settings)),
+            "settings": strip_passwords(to_dict(settings)),
             "peer": inviter.name,
             "findings": [finding.as_dict() for finding in warnings],
         }
@@ -197,10 +197,10 @@ class JoinManager(Manager):
     def _connect(self, address: str, code: str, ends: Ends) -> _PairingClient:
         """Check the request and this gateway, and open the pairing channel."""
         cluster = self._cluster
-        cluster.require_unformed()
+        cluster.require_standalone()
         host, port = parse_address(address, self._config.http_port)
         secret = pairing.code_hash(code)
-        cluster.become_own_machine()
+        cluster.reset_cloned_identity()
         self._run_local_checks(self._describe_this_gateway(), ends)
         return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
 
@@ -267,11 +267,11 @@ class JoinManager(Manager):
         report.add("port_names", list(checks.check_port_names(settings, own, inviter)))
         report.add("settings", checks.check_settings(settings, own, inviter))
         report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
-        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        report.add("managers", list(check_managers(find_managers_for_settings(settings), bool(settings.routes))))
         if report.blocking:
             return report  # the remaining checks would report the same problem
         report.add("same_network", list(checks.check_same_network(settings, inviter, probe)))
-        routes = routes_between(settings, own.node_id, inviter.node_id)
+        routes = list_peer_routes(settings, own.node_id, inviter.node_id)
         report.add("http", list(checks.check_http(routes, inviter)))
         config = self._config
         report.add("files", list(check_files(config)))
@@ -293,12 +293,12 @@ class JoinManager(Manager):
         peer_database = client.send(pairing_api.SurveyDatabase(database=own_database))["database"]
         own_data = GatewayData(own.name, own_database)
         peer_data = GatewayData(inviter.name, peer_database)
-        yield from replication_preflight.check_own(own_data)
-        yield from replication_preflight.check_own(peer_data)
-        yield from replication_preflight.check_both(own_data, peer_data)
+        yield from replication_preflight.check_one_gateway(own_data)
+        yield from replication_preflight.check_one_gateway(peer_data)
+        yield from replication_preflight.check_both_gateways(own_data, peer_data)
         if self._replication is None or own_database is None or peer_database is None:
             return
-        if names := replication_preflight.tables_that_differ(own_database, peer_database):
+        if names := replication_preflight.find_differing_tables(own_database, peer_database):
             reply = client.send(pairing_api.GetLayouts(names=names))
             try:
                 peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
@@ -307,7 +307,7 @@ class JoinManager(Manager):
             yield from replication_preflight.check_layouts(
                 own.name, self._replication.layouts(names), inviter.name, peer_layouts
             )
-        routes = routes_between(settings, own.node_id, inviter.node_id)
+        routes = list_peer_routes(settings, own.node_id, inviter.node_id)
         yield from replication_preflight.check_port(routes, peer_database.port, inviter.name)
 
     @staticmethod
@@ -358,7 +358,7 @@ class JoinManager(Manager):
         if peer_info is None:
             self._store.forget_cluster()
             return "given up: the other gateway is unknown"
-        link_routes = routes_between(revision.settings, cluster.node_id, peer_info.node_id)
+        link_routes = list_peer_routes(revision.settings, cluster.node_id, peer_info.node_id)
         routes = (PeerRoute("", host), *link_routes.values())
         target = Recipient(peer_info.node_id, port, routes, self._store.keys())
         try:

@@ -11,7 +11,7 @@ from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import wall_time
 from ..core.node.api import Ping
-from ..core.node.cluster import Cluster, new_key
+from ..core.node.cluster import Cluster, generate_cluster_key
 from ..core.node.manager import Manager
 from ..core.node.peer import PeerRPC, Recipient
 from ..core.rpc.dispatch import handles
@@ -61,7 +61,7 @@ class LeaveHandler:
         result = self._leave(request.force)
         for manager in self._managers:
             with suppress(ClusterError, OSError):  # the manager's periodic job retries
-                manager.notice_leave()
+                manager.on_leave()
         return result
 
     def _leave(self, force: bool) -> api.LeaveResult:
@@ -212,10 +212,10 @@ class LeaveHandler:
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
             peer = revision_state.applied.settings.peer_of(cluster.node_id)
-            key = new_key((*self._store.keys(), *self._store.retired_keys()))
+            key = generate_cluster_key((*self._store.keys(), *self._store.retired_keys()))
             settings = without_node(revision_state.applied.settings, peer_id)
             author = self._config.node_name
-            revision = revisions.draft(revision_state, settings, cluster.node_id, author, wall_time(), key)
+            revision = revisions.draft_revision(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
             self._store.set_peer(None)  # before the key rotation, which must not be left half done
             self._store.set_pairing(None)

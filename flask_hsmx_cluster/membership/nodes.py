@@ -77,6 +77,6 @@ def without_node(settings: Settings, node_id: str) -> Settings:
         links=tuple(
             Link(link.kind, {key: end for key, end in link.ends.items() if key != node_id}) for link in settings.links
         ),
-        interfaces=interfaces_config.without(settings.interfaces, node_id),
+        interfaces=interfaces_config.remove_node_addresses(settings.interfaces, node_id),
         advanced=replace(settings.advanced, preferred="", preferred_delay_min=PREFERRED_DELAY_MIN[1]),
     )

@@ -400,7 +400,7 @@ class Joiner:
 
     def request(self, payload: bytes) -> bytes:
         """Encrypt the next request. If its answer is lost, the caller must resend the same bytes."""
-        channel = self._established()
+        channel = self._require_channel()
         confirmation, ciphertext = channel.seal_request(payload)
         head = _REQUEST_BODY.pack(self._id, _encode_public_key(self._private), channel.count, confirmation)
         return _build_message(_REQUEST, head + ciphertext)
@@ -410,7 +410,7 @@ class Joiner:
 
         :raises PairingFailed: it refused, or it does not know the code.
         """
-        channel = self._established()
+        channel = self._require_channel()
         body = _parse_expected(_ANSWER, data)
         if len(body) < _ANSWER_BODY.size:
             raise _build_refusal_error(_MALFORMED)
@@ -423,7 +423,7 @@ class Joiner:
                 Sentence("Another gateway may be using this address. Check the address and the cable."),
             ) from None
 
-    def _established(self) -> _Channel:
+    def _require_channel(self) -> _Channel:
         if self._channel is None:
             raise PairingFailed(Sentence("The other gateway has not answered yet."))
         return self._channel

@@ -24,7 +24,7 @@ from __future__ import annotations
 from types import NoneType
 from typing import Annotated, NotRequired, TypedDict
 
-from ..core.rpc.request import Reply, Request, unchecked_reply
+from ..core.rpc.request import Reply, Request, cast_reply
 from ..core.settings.json_form import RevisionJson, SettingsArgument, read_object
 from ..core.settings.keys import Key
 from ..core.store.store import PeerInfo
@@ -57,7 +57,7 @@ class PairingRequest(Request[Reply]):
         :raises ValueError: it does not fit.
         """
         reply_type = self.reply_type()
-        return unchecked_reply(self, None if reply_type is NoneType else read(reply_type, data))
+        return cast_reply(self, None if reply_type is NoneType else read(reply_type, data))
 
 
 def _read_key(data: object) -> Key:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.peer import PeerRPC, UnreadableReply
@@ -199,7 +199,9 @@ class PathMtuMonitor(Manager):
                 Alarm(
                     f"mtu_{name}",
                     "warning",
-                    Sentence("Large packets are lost over %(name)s. %(losses)s", losses=joined(losses), name=name),
+                    Sentence(
+                        "Large packets are lost over %(name)s. %(losses)s", losses=join_sentences(losses), name=name
+                    ),
                     Sentence(
                         "Give interface %(port)s the same MTU on both gateways, and allow that size on "
                         "every switch between them. Or lower the MTU on both gateways to the size that "

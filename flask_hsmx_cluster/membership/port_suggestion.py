@@ -11,7 +11,7 @@ from flask import request
 from ..core.health.ports import PortJson
 from ..core.i18n.translate import gettext as _
 from ..core.values import Interface
-from ..core.web.reached_address import parse_address, reached_addresses
+from ..core.web.reached_address import list_reached_addresses, parse_address
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
     the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
     """
     own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
-    for address in reached_addresses():
+    for address in list_reached_addresses():
         for name, interface in own_addresses:
             if interface is not None and interface.ip == address:
                 return PortSuggestion(

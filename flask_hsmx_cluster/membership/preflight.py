@@ -11,7 +11,7 @@ from ..core.settings.model import Settings, from_dict
 from ..core.settings.revisions import RevisionState
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
-from ..interfaces.other_managers import check_managers, managers_of
+from ..interfaces.other_managers import check_managers, find_managers_for_settings
 from ..network.manager import NetworksManager
 from ..replication.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules
@@ -65,11 +65,11 @@ class LocalPreflight:
             report.add("arbiter", list(self._arbiter.preflight()))
         if settings is None:
             return report
-        report.add("settings", rules.check(settings, {node_id: ports}) + rules.missing(settings))
+        report.add("settings", rules.check(settings, {node_id: ports}) + rules.check_missing_passwords(settings))
         if report.blocking:
             return report  # probing is pointless with invalid settings
         report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
-        report.add("managers", list(check_managers(managers_of(settings), bool(settings.routes))))
+        report.add("managers", list(check_managers(find_managers_for_settings(settings), bool(settings.routes))))
         if (findings := self._networks.preflight(settings)) is not None:
             report.add("virtual_mac", findings)
         if revision_state is None:

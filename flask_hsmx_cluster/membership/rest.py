@@ -13,7 +13,7 @@ from ..renewal import api as renewal_api
 from .api import LeaveCluster
 
 
-@rest.may_disconnect(LeaveCluster)
+@rest.register_disconnect_check(LeaveCluster)
 def would_leave_disconnect(request: LeaveCluster, addresses: Collection[str]) -> bool:
     """Return whether leaving would move the address to which the client is connected."""
     status = send(GetStatus())

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from ..core.health.status import Status
-from ..core.health.text import list_virtual_ips, peer_name
+from ..core.health.text import get_peer_name, list_virtual_ips
 from ..core.i18n.formats import format_size
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
@@ -134,7 +134,7 @@ def _list_leave_steps(status: Status) -> list[str]:
 
 def plan_replace(status: Status) -> list[str]:
     """Return what replacing the other gateway will do."""
-    peer = peer_name(status)
+    peer = get_peer_name(status)
     return [
         _(
             "%(peer)s is removed from the cluster, and the cluster gets a new key. %(peer)s cannot return "

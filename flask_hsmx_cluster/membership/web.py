@@ -5,20 +5,20 @@ from __future__ import annotations
 from flask import Blueprint, make_response, redirect, request, url_for
 
 from ..core.i18n.formats import strip_prefix_length
-from ..core.i18n.sentence import joined
+from ..core.i18n.sentence import join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings import model as settings
 from ..core.web import forms, handover
 from ..core.web import page as web_page
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
-from ..core.web.page import PageResponse, http_status, page, require_valid_form, send, show_message
+from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, PairingFailed
 from ..settings import fields, rules
 from ..settings.api import GetSettings
 from ..settings.forms import SettingsForm
-from ..settings.web import preflight
+from ..settings.web import run_preflight
 from . import text
 from .api import (
     CreateCluster,
@@ -52,7 +52,7 @@ def register(blueprint: Blueprint) -> None:
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
 
 
-@needs("administer")
+@requires_permission("administer")
 def create_page() -> PageResponse:
     """Ask for the settings of a new cluster."""
     if _is_formed():
@@ -63,7 +63,7 @@ def create_page() -> PageResponse:
     return _render_create_page(SettingsForm(formdata=None, data=data), ports)
 
 
-@needs("administer")
+@requires_permission("administer")
 def create() -> PageResponse:
     """Create a cluster, and show the code for the other gateway."""
     current = send(GetSettings())
@@ -79,7 +79,7 @@ def create() -> PageResponse:
         if form.attach(rules.check(settings.from_dict(new_settings), {current["node_id"]: ports})):
             return _render_create_page(form, ports, 422)
         if request.form.get("action") == "check":
-            return _render_create_page(form, ports, checklist=preflight(form, new_settings))
+            return _render_create_page(form, ports, checklist=run_preflight(form, new_settings))
         pairing = send(CreateCluster(settings=new_settings))
     except ChecksFailed as error:
         form.attach(error.findings)
@@ -88,7 +88,7 @@ def create() -> PageResponse:
         raise
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
-        return _render_create_page(form, ports, http_status(error))
+        return _render_create_page(form, ports, get_http_status(error))
     return _render_pairing_page(pairing)
 
 
@@ -98,7 +98,7 @@ def _render_create_page(form: SettingsForm, ports: Ports, code: int = 200, **ext
     return page("create", form=form, ports=ports, proposal=suggest_port(ports), **extra), code
 
 
-@needs("administer")
+@requires_permission("administer")
 def pairing_code() -> PageResponse:
     """Show a new code for the other gateway."""
     require_valid_form(forms.ActionForm())
@@ -125,7 +125,7 @@ def _find_own_sync_address() -> str:
     return ""
 
 
-@needs("administer")
+@requires_permission("administer")
 def join_page() -> PageResponse:
     """Ask for the other gateway's address and code."""
     if _is_formed():
@@ -133,7 +133,7 @@ def join_page() -> PageResponse:
     return _render_join_page(JoinForm(formdata=None), web_page.ports())
 
 
-@needs("administer")
+@requires_permission("administer")
 def join() -> PageResponse:
     """Join the other gateway's cluster. If data is shared, first ask the operator to confirm its replacement."""
     ports = web_page.ports()
@@ -142,8 +142,8 @@ def join() -> PageResponse:
     if not form.validate_on_submit():
         return _render_join_page(form, ports, 422)
     if request.form.get("action") == "check":
-        return _render_join_page(form, ports, checklist=preflight(form, None))
-    arguments = {"address": fields.peer(form.address.data), "code": form.code.data, "ends": form.ends()}
+        return _render_join_page(form, ports, checklist=run_preflight(form, None))
+    arguments = {"address": fields.parse_peer_address(form.address.data), "code": form.code.data, "ends": form.ends()}
     try:
         if request.form.get("action") == "preview" and text.compare_inventories(
             preview := send(PreviewJoin(**arguments))
@@ -158,10 +158,10 @@ def join() -> PageResponse:
     except ClusterError as error:
         field = "code" if isinstance(error, PairingFailed) else ""
         form.attach([Finding(error.code, error.message, error.remedy, field)])
-        return _render_join_page(form, ports, http_status(error))
+        return _render_join_page(form, ports, get_http_status(error))
     show_message(_("This gateway has joined the cluster of %(peer)s.", peer=result["peer"]))
     for finding in result["findings"]:
-        show_message(_(joined([finding["text"], finding["remedy"]])), "warn")
+        show_message(_(join_sentences([finding["text"], finding["remedy"]])), "warn")
     return redirect(url_for(".index"), 303)
 
 
@@ -187,30 +187,30 @@ def _render_join_page(form: JoinForm, ports: Ports, code: int = 200, **extra: ob
     return page("join", form=form, ports=ports, **extra), code
 
 
-@needs("administer")
+@requires_permission("administer")
 def leave_page() -> PageResponse:
     """Say what leaving will do."""
     return page("leave", status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def leave() -> PageResponse:
     """Leave the cluster."""
     form = forms.LeaveForm()
     require_valid_form(form)
     before = send(GetStatus())
-    return handover.perform(
+    return handover.run_role_action(
         lambda: describe_departure(before, send(LeaveCluster(force=form.force.data))["peer_informed"]), of_gateway=True
     )
 
 
-@needs("administer")
+@requires_permission("administer")
 def replace_page() -> PageResponse:
     """Say what replacing the other gateway will do."""
     return page("replace", form=forms.ReplaceForm(formdata=None), status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def replace() -> PageResponse:
     """Remove the dead gateway, and show a pairing code for its replacement."""
     form = forms.ReplaceForm()

@@ -26,7 +26,7 @@ from .alias_table import MAX_ROW_LINES, SEPARATORS, Header, find_header, is_pref
 from .api import MAX_LIST, ImportResult, ListedAlias
 
 #: Longest line, characters.
-MAX_LINE = 2000
+MAX_LINE_LENGTH = 2000
 MAX_LINES = 10_000
 #: Longest file, bytes: no character takes more than four.
 MAX_FILE_SIZE = 4 * MAX_LIST
@@ -169,9 +169,9 @@ def _split_lines(text: str) -> list[str]:
     if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
         raise _build_too_long_error()
     for at, line in enumerate(lines):
-        if len(line) > MAX_LINE:
+        if len(line) > MAX_LINE_LENGTH:
             raise _build_list_error(
-                [_build_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE))]
+                [_build_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE_LENGTH))]
             )
     return lines
 
@@ -212,7 +212,7 @@ def _read_title(line: str, header: Header | None, port: str, ports: Collection[s
 
     :raises ValueError: it names an interface or a prefix length that the rows would not get.
     """
-    title = parsing.tidy(line).strip(',;" ')
+    title = parsing.normalise_text(line).strip(',;" ')
     kinds = header.kinds if header else []
     names = {parsing.resolve_port_name(word, ports) for word in re.findall(r"\w[\w.-]*\d", title)}
     other_port = "port" not in kinds and any(name in ports for name in names - {port})
@@ -222,7 +222,7 @@ def _read_title(line: str, header: Header | None, port: str, ports: Collection[s
 
 
 def _is_ignored(line: str, header: Header | None) -> bool:
-    line = parsing.tidy(line)
+    line = parsing.normalise_text(line)
     if header and header.separator and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
         return False  # a room number such as "#12" in the first column is not a comment
     return bool(_IGNORED.fullmatch(line))
@@ -230,7 +230,7 @@ def _is_ignored(line: str, header: Header | None) -> bool:
 
 def _reorder_columns(line: str, ports: Collection[str]) -> str:
     """Return a row of a table that has no header as a plain line: address, netmask, ``@port``, note."""
-    plain = parsing.tidy(line)
+    plain = parsing.normalise_text(line)
     if re.match(r"[0-9.]+(/[0-9]+, ?[0-9]{1,3})?(, ?[0-9]{1,3})+$", plain) and parsing.find_address(plain):
         raise ValueError(
             _(
@@ -315,7 +315,7 @@ def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
 def _build_line_finding(at: int, line: str, why: str) -> Finding:
     return Finding(
         "malformed",
-        _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.tidy(line)[:40], why=why),
+        _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.normalise_text(line)[:40], why=why),
         _("Correct the line, or begin it with #."),
         "lines",
     )

@@ -124,7 +124,7 @@ def split_cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
     row = next(reader)
     if reader.line_num > len(lines) or any(parsing.find_address(cell.partition("\n")[2]) for cell in row):
         raise ValueError(_("A quotation mark is not closed on this line."))
-    return [parsing.tidy(cell) for cell in row], reader.line_num
+    return [parsing.normalise_text(cell) for cell in row], reader.line_num
 
 
 def is_prefix(cell: str) -> bool:

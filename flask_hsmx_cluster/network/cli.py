@@ -9,8 +9,8 @@ from typing import IO, TypeVar
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     print_finding,
@@ -40,7 +40,7 @@ T = TypeVar("T")
 _CONTINUATION_INDENT = " " * 9
 
 
-@group("network", Section.CONFIGURE, order=20)
+@group("network", HelpSection.CONFIGURE, order=20)
 def network() -> None:
     """Manage networks, IP aliases and routes.
 
@@ -196,7 +196,8 @@ def remove(names: tuple[str, ...]) -> Output:
         names = tuple(
             line
             for line in _read_text(sys.stdin.buffer).splitlines()
-            if not line.startswith(_CONTINUATION_INDENT) or parsing.find_address(parsing.tidy(line).partition(" ")[0])
+            if not line.startswith(_CONTINUATION_INDENT)
+            or parsing.find_address(parsing.normalise_text(line).partition(" ")[0])
         )
     return save_change(lambda settings: edit.remove_entries(settings, names))
 

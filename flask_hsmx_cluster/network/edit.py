@@ -80,7 +80,7 @@ def list_entries(settings: SettingsJson, text: str = "") -> list[Entry]:
             for row in settings.get("routes", [])
         ),
     ]
-    needle = parsing.tidy(text).lower()
+    needle = parsing.normalise_text(text).lower()
     return (
         [entry for entry in all_entries if needle in f"{entry.address}\n{entry.port}\n{entry.words}".lower()]
         if needle
@@ -149,7 +149,7 @@ def parse_route(destination: str, via: str, port: str = "", ports: Collection[st
     """
     return {
         "destination": str(fields.parse_network(destination)),
-        "via": str(fields.reference(via.partition("@")[0])),
+        "via": str(fields.parse_reference(via.partition("@")[0])),
         "port": parsing.resolve_address_port(parsing.parse_single_address(via), port, ports) or None,
     }
 
@@ -213,7 +213,7 @@ def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson
     by_host: dict[str, list[Entry]] = {}
     for entry in list_entries(settings):
         by_host.setdefault(_strip_prefix_length(entry.address), []).append(entry)
-    text = parsing.tidy(" ".join(names))
+    text = parsing.normalise_text(" ".join(names))
     if not text:
         raise RequestRefused(_("No entry was specified."), _("Name the addresses to remove."))
     removals: set[tuple[str, str]] = set()
@@ -263,7 +263,7 @@ def _parse_leading_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tup
 
 
 def _strip_leading_text(prefix: str, text: str) -> str:
-    start = f"{parsing.tidy(prefix)} "
+    start = f"{parsing.normalise_text(prefix)} "
     return text[len(start) :].strip() if f"{text} ".lower().startswith(start.lower()) else text
 
 
@@ -285,7 +285,7 @@ def _set_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJso
     if advertise:
         changed["advertise"] = advertise
     if dns.strip():
-        changed["dns"] = str(fields.reference(dns))
+        changed["dns"] = str(fields.parse_reference(dns))
     return changed
 
 
@@ -304,7 +304,7 @@ def _resolve_port(parsed: parsing.ParsedAddress, default: str, ports: Collection
 
 
 def _parse_label(text: str) -> str:
-    text = parsing.tidy(text)
+    text = parsing.normalise_text(text)
     if len(text) > config.MAX_LABEL_LENGTH:
         raise ValueError(_("A name or note can have at most %(n)s characters.", n=config.MAX_LABEL_LENGTH))
     if unprintable := next((char for char in text if not char.isprintable()), ""):

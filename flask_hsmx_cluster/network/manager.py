@@ -85,7 +85,7 @@ class NetworksManager(Manager):
     def periodic_jobs(self) -> Periodic:
         return {JOB: (self._get_interval_s, self.check)}
 
-    def notice_role(self) -> None:
+    def on_role_change(self) -> None:
         """React to a role change.
 
         The check would slow a takeover, so it runs now only if something depends on the role.

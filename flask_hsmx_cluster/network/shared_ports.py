@@ -33,7 +33,7 @@ class SharedPort:
 
 def list_shared_ports(settings: Settings) -> list[SharedPort]:
     """Return every port with a shared address."""
-    advertised = topology.advertisements_by_port(settings)
+    advertised = topology.build_advertisements(settings)
     return [
         SharedPort(
             name,

@@ -12,11 +12,11 @@ from ipaddress import ip_interface
 
 from ..core.health.ports import PortJson
 from ..core.i18n.sentence import Sentence
-from ..core.linux.nftables import checked_port
+from ..core.linux.nftables import validate_port
 from ..core.linux.ports import read_sysctl
 from ..core.linux.virtual_mac import device_name
 from ..errors import Finding
-from ..firewall.named_ports import Need, PortReference, find_broken_references
+from ..firewall.named_ports import PortReference, PortRequirement, find_broken_references
 from .shared_ports import SharedPort
 
 TABLE = "hsmx_virtual_mac"
@@ -56,16 +56,19 @@ def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[
     affected = [
         reference
         for reference in find_broken_references(references, port.name, device)
-        if (routed_by_device if reference.need is Need.OUTGOING else versions).intersection(reference.versions)
+        if (routed_by_device if reference.need is PortRequirement.OUTGOING else versions).intersection(
+            reference.versions
+        )
     ]
     curable = [
         reference
         for reference in affected
-        if reference.need is Need.INCOMING
-        or (reference.need is Need.BOTH and routed_by_device.isdisjoint(reference.versions))
+        if reference.need is PortRequirement.INCOMING
+        or (reference.need is PortRequirement.BOTH and routed_by_device.isdisjoint(reference.versions))
     ]
     needs_device = any(
-        reference.need is not Need.OUTGOING for reference in find_broken_references(references, device, port.name)
+        reference.need is not PortRequirement.OUTGOING
+        for reference in find_broken_references(references, device, port.name)
     )
     if needs_device or (4 in routed_by_device and _has_strict_rp_filter(port.name)):
         curable = []
@@ -113,7 +116,7 @@ def build_steering_table(plans: Sequence[Steering]) -> str:
     chains = [
         f"""
 chain sent_{number} {{
-    type filter hook egress device "{checked_port(plan.port.name)}" priority 300;
+    type filter hook egress device "{validate_port(plan.port.name)}" priority 300;
     ether saddr {plan.port.virtual_mac} add @local {{ ether saddr }}
 }}
 chain received_{number} {{

@@ -147,7 +147,9 @@ class NetworksPage(EntryPage[_NetworkForm]):
             raise RequestRefused(_("Nothing was selected."), _("Go back and select the entries to remove."))
         return self.save_removal(lambda: edit.remove_entries(self.settings, names))
 
-    def list_context(self, forms: Mapping[str, _NetworkForm], submitted: _NetworkForm | None) -> dict[str, object]:
+    def build_list_context(
+        self, forms: Mapping[str, _NetworkForm], submitted: _NetworkForm | None
+    ) -> dict[str, object]:
         text = request.args.get("filter", "")[:64]
         own_ports = ports()
         all_entries = edit.list_entries(self.settings)
@@ -177,7 +179,7 @@ class NetworksPage(EntryPage[_NetworkForm]):
             "remove": RevisionForm(**self.build_form_arguments()),
         }
 
-    def edit_context(self, form: _NetworkForm, name: str) -> dict[str, object]:
+    def build_edit_context(self, form: _NetworkForm, name: str) -> dict[str, object]:
         form.port.suggest(ports())
         return {"form": form, "kind": form.kind, "one": edit.find_entry(self.settings, form.key, name)}
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import NotRequired, TypedDict
 
 from ..core import logs
-from ..core.i18n.sentence import Sentence, joined, with_keys
+from ..core.i18n.sentence import Sentence, add_sentence_keys, join_sentences
 from ..core.settings.json_form import TargetJson
 from ..core.settings.notify import Target
 from ..errors import ClusterError, cause_of
@@ -56,7 +56,7 @@ def answer(request: SendRequest) -> SendResult:
         delivery.run(Message.from_dict(request["message"]))
         result: SendResult = {"ok": True, "answer": delivery.answer}
     except ClusterError as error:
-        result = {"ok": False, "answer": joined([error.message, error.remedy])}
+        result = {"ok": False, "answer": join_sentences([error.message, error.remedy])}
     except Exception as error:
         result = {"ok": False, "answer": Sentence("The message could not be sent: %(why)s.", why=cause_of(error))}
     if delivery.warning or delivery.deferred_recipients:
@@ -81,7 +81,7 @@ def main() -> None:
     signal.alarm(within_s)
     result = answer(request)
     signal.alarm(0)
-    print(json.dumps(with_keys(result)))
+    print(json.dumps(add_sentence_keys(result)))
 
 
 def _on_timeout(within_s: int, *_: object) -> None:

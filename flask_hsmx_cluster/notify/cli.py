@@ -8,8 +8,8 @@ import click
 
 from ..core.cli.base import (
     Function,
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     send,
@@ -26,7 +26,7 @@ from .parsing import normalise_target
 from .web import TARGETS, check_target, describe_state, describe_test
 
 
-@group("notify", Section.CONFIGURE, order=50, short_help="Manage notification targets.")
+@group("notify", HelpSection.CONFIGURE, order=50, short_help="Manage notification targets.")
 def notify_group() -> None:
     """Manage notification targets.
 

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
-from ..core.i18n.sentence import Sentence, printable_only
-from ..core.redaction import without
-from ..core.rpc.http_tls import OLD_TLS_VERSION, handshake_failure
+from ..core.i18n.sentence import Sentence, replace_unprintable
+from ..core.redaction import remove_secrets
+from ..core.rpc.http_tls import OLD_TLS_VERSION, describe_handshake_failure
 from ..errors import ClusterError, cause_of
 
 
@@ -88,7 +88,9 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
     if isinstance(error, ssl.SSLError):
         old = getattr(error, "reason", None) in OLD_TLS_VERSION
         remedy = Sentence("Enable TLS 1.2 or later on the server.") if old else CHECK_PORT
-        return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=handshake_failure(error)), remedy)
+        return DeliveryFailed(
+            Sentence("%(where)s %(error)s.", where=where, error=describe_handshake_failure(error)), remedy
+        )
     if isinstance(error, TimeoutError):
         return DeliveryFailed(
             Sentence("%(where)s does not answer in time.", where=where),
@@ -119,8 +121,8 @@ def shorten_reply(answer: str | bytes, secrets: Collection[str] = ()) -> str:
 
     :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
     """
-    text = without(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
-    text = " ".join(printable_only(text[: 4 * MAX_ANSWER], " ").split())
+    text = remove_secrets(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
+    text = " ".join(replace_unprintable(text[: 4 * MAX_ANSWER], " ").split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
     # Return an unchanged Sentence as it is, so that it stays translatable.
     return answer if isinstance(answer, str) and answer == text else text

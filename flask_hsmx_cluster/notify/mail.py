@@ -14,9 +14,9 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
-from ..core.i18n.sentence import Sentence, joined
-from ..core.redaction import secrets_in
-from ..core.settings.notify import Target, mail_server
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.redaction import find_secrets
+from ..core.settings.notify import Target, parse_mail_server
 from .delivery import (
     CHECK_PORT,
     REPLY_TIMEOUT_S,
@@ -99,7 +99,7 @@ def _list_ehlo_names(target: Target) -> list[str]:
 
 
 def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> str:
-    host, port = mail_server(target)
+    host, port = parse_mail_server(target)
     try:
         with closing(_connect(target, host, port, greeting)) as server:
             if target.user:
@@ -261,9 +261,9 @@ def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     if confirmed and not refused:
         return text
     permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
-    warning = joined(["" if confirmed else text, _describe_refusals(permanent)])
+    warning = join_sentences(["" if confirmed else text, _describe_refusals(permanent)])
     deferred_recipients = [recipient for recipient in refused if recipient not in permanent]
-    raise PartlyDelivered(joined([text, _describe_refusals(refused)]), warning, deferred_recipients)
+    raise PartlyDelivered(join_sentences([text, _describe_refusals(refused)]), warning, deferred_recipients)
 
 
 class _SMTP(smtplib.SMTP):
@@ -315,7 +315,7 @@ def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMT
 def _format_reply(error: smtplib.SMTPResponseException, target: Target) -> str:
     text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
     login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
-    return shorten_reply(f"{error.smtp_code} {text}", {login, *secrets_in(target.as_dict())})
+    return shorten_reply(f"{error.smtp_code} {text}", {login, *find_secrets(target.as_dict())})
 
 
 def _describe_refusals(refused: Refusals) -> str:

@@ -17,7 +17,7 @@ from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import provides
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
@@ -149,7 +149,7 @@ def find_not_ready_alarm(status: Summary) -> Alarm | None:
         return None
     if status["peer"].get("maintenance"):
         return None
-    reasons = joined(status["readiness"]["reasons"])
+    reasons = join_sentences(status["readiness"]["reasons"])
     return Alarm(
         "not_ready",
         "warning",

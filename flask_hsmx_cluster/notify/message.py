@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
-from ..core.i18n.sentence import Sentence, joined, printable_only, restored, with_keys
+from ..core.i18n.sentence import Sentence, add_sentence_keys, join_sentences, replace_unprintable, restore_sentences
 from ..core.settings.notify import SEVERITIES
 from ..core.values import REQUIRED, between, one_of, read, write
 
@@ -39,7 +39,7 @@ def clean(value: object) -> str:
         raise ValueError("expected a text")
     if len(value) <= MAX_TEXT_LENGTH and value.isprintable():
         return value  # unchanged, so that a Sentence stays translatable
-    return printable_only(value[:MAX_TEXT_LENGTH], " ")
+    return replace_unprintable(value[:MAX_TEXT_LENGTH], " ")
 
 
 #: A text from another process, which :func:`.values.read` cleans.
@@ -152,12 +152,12 @@ class Message:
         return max(present, key=SEVERITIES.index, default="info")
 
     def as_dict(self) -> MessageJson:
-        data: MessageJson = write(with_keys(write(self)))
+        data: MessageJson = write(add_sentence_keys(write(self)))
         return data
 
     @classmethod
     def from_dict(cls, data: MessageJson) -> Message:
-        return read(cls, restored(data, data.get("sentences")))
+        return read(cls, restore_sentences(data, data.get("sentences")))
 
 
 class Layout:
@@ -202,7 +202,7 @@ class Layout:
             time=self.time(notice.at),
         )
         times = Sentence("It was raised %(n)s times.", n=notice.times) if notice.times > 1 else ""
-        lines: list[str] = [head, joined([notice.text, times])]
+        lines: list[str] = [head, join_sentences([notice.text, times])]
         if notice.remedy and notice.kind in ("raised", "reminder"):
             lines.append(Sentence("What to do: %(remedy)s", remedy=notice.remedy))
         return lines

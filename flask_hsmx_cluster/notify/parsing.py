@@ -11,7 +11,7 @@ from ipaddress import IPv6Address
 
 from ..core.settings.notify import MAX_URL_LENGTH
 from ..core.values import Json
-from ..settings.parsing import tidy
+from ..settings.parsing import normalise_text
 from ..settings.sections.notify import MAILBOX
 
 #: ``"Any name" <address>``, ``Dr. Surname, Name <address>``, a ``(comment)``, or a bare address.
@@ -31,13 +31,13 @@ def normalise_target(typed: Json) -> Json:
     row = dict(typed)
     for key in ("kind", "security", "least"):
         if _is_text(row.get(key)):
-            row[key] = tidy(row[key]).lower()
+            row[key] = normalise_text(row[key]).lower()
     if _is_text(row.get("address")):
         row["address"] = _normalise_address(_unquote(row["address"]), row)
     if _is_text(row.get("sender")) and len(senders := parse_mailboxes(row["sender"])) == 1:
         row["sender"] = senders[0]
     if _is_text(row.get("fingerprint")):
-        row["fingerprint"] = re.sub("[: -]", "", _FINGERPRINT_LABEL.sub("", tidy(row["fingerprint"]).lower()))
+        row["fingerprint"] = re.sub("[: -]", "", _FINGERPRINT_LABEL.sub("", normalise_text(row["fingerprint"]).lower()))
     recipients = row.get("recipients")
     if _is_text(recipients):
         row["recipients"] = parse_mailboxes(row["recipients"])
@@ -50,7 +50,7 @@ def parse_mailboxes(text: str) -> list[str]:
     """Return the bare addresses in a list such as ``Night desk <night@example.com>; it@example.com``."""
     if MAILBOX.fullmatch(text):
         return [text]
-    text = re.sub("[“”„]", '"', _BRACKETED.sub(r"<\1>", tidy(text)))
+    text = re.sub("[“”„]", '"', _BRACKETED.sub(r"<\1>", normalise_text(text)))
     candidates = (enclosed or bare for enclosed, bare in _RECIPIENT.findall(text))
     return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _unquote(word)) for word in candidates if word))
 
@@ -61,7 +61,7 @@ def _is_text(value: object) -> bool:
 
 def _unquote(text: str) -> str:
     """Remove invisible characters, and the quotes or angle brackets around a text."""
-    text = tidy(text)
+    text = normalise_text(text)
     enclosed = _ENCLOSED.fullmatch(text)
     return "".join(enclosed.groups("")).strip() if enclosed else text
 

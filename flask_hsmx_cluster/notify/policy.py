@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Annotated, NotRequired, TypedDict
 
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.notify import SEVERITIES
 from ..core.values import between
 from .message import Notice, is_at_least
@@ -186,7 +186,9 @@ class TargetState:
         for index, notice in enumerate(self.waiting):
             if notice.ident == ident and notice.kind in ("raised", "reminder"):
                 if notice.kind == "raised":  # the alarm itself has not been sent yet
-                    text = joined([notice.text, Sentence("It was cleared at %(time)s UTC.", time=timestamp[11:19])])
+                    text = join_sentences(
+                        [notice.text, Sentence("It was cleared at %(time)s UTC.", time=timestamp[11:19])]
+                    )
                     self.waiting[index] = replace(notice, kind="passed", text=text)
                 else:
                     self.waiting[index] = replace(notice, kind="over", at=timestamp)

@@ -7,7 +7,7 @@ from ..core.web import rest
 from .parsing import normalise_target
 
 
-@rest.normalises("settings")
+@rest.register_normaliser("settings")
 def normalise_targets(settings: object) -> object:
     if isinstance(settings, dict) and isinstance(targets := settings.get("notify"), list):
         targets[:MAX_TARGETS] = [

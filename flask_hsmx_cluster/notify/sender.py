@@ -12,7 +12,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.linux.interpreter import module_command
-from ..core.rpc.worker_process import BARE, parse_message
+from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
 from ..core.settings.notify import Target
 from .message import Message
 
@@ -49,7 +49,7 @@ class SenderProcess:
                 request.write(json.dumps(arguments).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
-                    [*BARE, *module_command("flask_hsmx_cluster.notify")],
+                    [*DROP_CAPABILITIES, *module_command("flask_hsmx_cluster.notify")],
                     stdin=request,
                     stdout=self._output,
                     start_new_session=True,
@@ -97,4 +97,4 @@ class SenderProcess:
 
 def _open_memory_file() -> BinaryIO:
     """Return an in-memory file: the request contains a password."""
-    return os.fdopen(file_io.memory_file("hsmx-cluster-notify"), "w+b")
+    return os.fdopen(file_io.create_memory_file("hsmx-cluster-notify"), "w+b")

@@ -10,10 +10,10 @@ import logging
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from ..core.i18n.sentence import restored, with_keys
+from ..core.i18n.sentence import add_sentence_keys, restore_sentences
 from ..core.linux import file_io
 from ..core.linux.clock import Moment, boot_time_s
-from ..core.logs import Trouble
+from ..core.logs import FailureLog
 from ..core.values import read, write
 from ..errors import cause_of
 from .policy import StoredTarget, TargetState
@@ -38,7 +38,7 @@ class StateFile:
     targets: dict[str, TargetState] = field(default_factory=dict)
     last_event_id: int | None = None
     _written: str = ""
-    _trouble: Trouble = field(default_factory=lambda: Trouble(log, "The notification history can be saved again"))
+    _trouble: FailureLog = field(default_factory=lambda: FailureLog(log, "The notification history can be saved again"))
 
     @classmethod
     def load(cls, directory: str) -> StateFile:
@@ -46,7 +46,7 @@ class StateFile:
         try:
             with path.open("rb") as file:
                 data = json.loads(file.read(MAX_SIZE))
-            data = restored(data, data.get("sentences"))
+            data = restore_sentences(data, data.get("sentences"))
             now = boot_time_s()
             age_s = max(0.0, -Moment(**data["at"]).left_s())
             states = {
@@ -69,7 +69,7 @@ class StateFile:
             return
         data = {"at": asdict(Moment.after()), "seen": self.last_event_id, "voices": write(states)}
         try:
-            file_io.write(self.path, json.dumps(with_keys(data)))
+            file_io.write(self.path, json.dumps(add_sentence_keys(data)))
             self._written = content
         except OSError as error:
             self._trouble.failed(f"The notification history cannot be saved: {cause_of(error)}")

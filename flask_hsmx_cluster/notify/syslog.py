@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime
 
 from ..core.i18n.sentence import Sentence
-from ..core.settings.notify import Target, syslog_server
+from ..core.settings.notify import Target, parse_syslog_server
 from ..errors import cause_of
 from . import message
 from .delivery import SOCKET_TIMEOUT_S, DeliveryFailed, failure
@@ -32,7 +32,7 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it could not be sent.
     """
-    transport, host, port = syslog_server(target)
+    transport, host, port = parse_syslog_server(target)
     local = transport == "unix" and os.path.realpath(host) == os.path.realpath(LOCAL_LOG)
     lines = [format_local(notice) if local else format_rfc5424(notice, message.gateway) for notice in message.news]
     try:

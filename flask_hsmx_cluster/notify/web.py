@@ -20,14 +20,14 @@ from ..core.settings.json_form import (
     read_object,
 )
 from ..core.values import read
-from ..core.web.access import needs
-from ..core.web.form_fields import ChoiceField, clean, trimmed
+from ..core.web.access import requires_permission
+from ..core.web.form_fields import ChoiceField, clean, make_trim_filter
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, require_valid_form, send, show_message
 from ..errors import Finding
 from ..settings.entries import EntryForm, EntryPage
 from ..settings.fields import NamedEntries
-from ..settings.form_fields import number
+from ..settings.form_fields import build_number_field
 from ..settings.forms import RevisionForm
 from ..settings.sections import notify
 from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
@@ -41,8 +41,8 @@ TARGETS = NamedEntries[TargetJson](
     missing=lambda name: _("There is no notification target %(name)s.", name=name),
     taken=lambda name: _("A target named %(name)s already exists.", name=name),
 )
-_trim_text = trimmed(config.MAX_TEXT_LENGTH + 1)
-_trim_url = trimmed(config.MAX_URL_LENGTH + 1)
+_trim_text = make_trim_filter(config.MAX_TEXT_LENGTH + 1)
+_trim_url = make_trim_filter(config.MAX_URL_LENGTH + 1)
 #: :func:`check_target` checks the values, and names the field that is wrong.
 _UncheckedTarget = Annotated[TargetJson, read_object]
 
@@ -54,8 +54,8 @@ class TargetForm(EntryForm):
     name = StringField(filters=[clean])
     address = StringField(filters=[_trim_url])
     least = ChoiceField(default="warning")
-    repeat_min = number(config.REPEAT_MIN)
-    remind_h = number(config.REMIND_H)
+    repeat_min = build_number_field(config.REPEAT_MIN)
+    remind_h = build_number_field(config.REMIND_H)
     enabled = BooleanField(default=True)
 
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -106,7 +106,7 @@ class TargetsPage(EntryPage[TargetForm]):
     edit_template = "notification_edit"
     forms = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
 
-    def list_context(self, forms: Mapping[str, TargetForm], submitted: TargetForm | None) -> dict[str, object]:
+    def build_list_context(self, forms: Mapping[str, TargetForm], submitted: TargetForm | None) -> dict[str, object]:
         status = send(GetStatus())
         return {
             "status": status,
@@ -145,7 +145,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.post(f"{target}/test")(test_target)
 
 
-@needs("administer")
+@requires_permission("administer")
 def test_target(name: str) -> PageResponse:
     """Send a test message, and show the server's reply."""
     require_valid_form(RevisionForm())
@@ -160,10 +160,10 @@ def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -
     :param wanted: the settings including the target; ``present``: the applied settings.
     """
     path = TARGETS.path(wanted, row["name"])
-    if findings := list(notify.check_sizes(row, path)):
+    if findings := list(notify.check_field_lengths(row, path)):
         return findings
     settings = model.from_dict(wanted)
-    findings = notify.check(settings) + notify.check_new(settings, model.from_dict(present))
+    findings = notify.check(settings) + notify.check_new_addresses(settings, model.from_dict(present))
     return [finding for finding in findings if finding.field.startswith(path)]
 
 

@@ -11,9 +11,9 @@ import time
 from typing import TypedDict
 
 from ..core.i18n.sentence import Sentence
-from ..core.redaction import secrets_in
+from ..core.redaction import find_secrets
 from ..core.rpc.http_tls import read_body
-from ..core.settings.notify import Target, webhook
+from ..core.settings.notify import Target, parse_webhook_url
 from ..errors import cause_of
 from .chat import BUILDERS, Request
 from .config import detect_webhook_format
@@ -40,8 +40,8 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it was not accepted.
     """
-    url = webhook(target)
-    secrets = secrets_in(target.as_dict())
+    url = parse_webhook_url(target)
+    secrets = find_secrets(target.as_dict())
     host = url.hostname or ""
     port = url.port or (443 if url.scheme == "https" else 80)
     request = _build_request(detect_webhook_format(url), target, message)

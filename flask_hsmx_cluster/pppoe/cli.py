@@ -8,8 +8,8 @@ import click
 
 from ..core.cli.base import (
     Function,
+    HelpSection,
     Output,
-    Section,
     group,
     send,
     subcommand,
@@ -23,7 +23,7 @@ from .api import STATUS, ConnectionStatus, SetConnection
 from .web import CONNECTIONS, unknown_state
 
 
-@group("pppoe", Section.CONFIGURE, order=30, short_help="Manage PPPoE connections.")
+@group("pppoe", HelpSection.CONFIGURE, order=30, short_help="Manage PPPoE connections.")
 def pppoe_group() -> None:
     """Manage PPPoE connections.
 

@@ -20,7 +20,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.linux.netlink import RequestSocket
 from ..core.node.cluster import Cluster
-from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.manager import DORMANT_INTERVAL_S, Manager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
@@ -93,11 +93,11 @@ class PPPoEManager(Manager):
     def _choose_interval_s(self) -> float:
         settings = self._cluster.settings()
         awake = self._services.is_needed() or self._states or self._sent_sessions or (settings and settings.pppoe)
-        return POLL_INTERVAL_S if awake else DORMANT_S
+        return POLL_INTERVAL_S if awake else DORMANT_INTERVAL_S
 
     @provides(api.STATUS)
     def status(self) -> list[api.ConnectionStatus]:
-        report = self._services.report_of(PPPOE)
+        report = self._services.get_participant_report(PPPOE)
         return report["connections"] if report else []
 
     def poll(self) -> str:
@@ -227,7 +227,7 @@ class PPPoEManager(Manager):
                 self._services.set_up()
 
     def _worker_has_peer_sessions(self) -> bool:
-        report = self._services.report_of(PPPOE)
+        report = self._services.get_participant_report(PPPOE)
         return report is not None and report.get("others") == write(self._peer_sessions)
 
     def _fetch_sessions(self) -> None:

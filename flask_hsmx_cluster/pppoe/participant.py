@@ -18,9 +18,9 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from ..core.health.alarms import Alarm
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.logs import Trouble
+from ..core.logs import FailureLog
 from ..core.rpc.dispatch import handles
 from ..core.settings.pppoe import Connection
 from ..core.values import read, write
@@ -62,7 +62,7 @@ class Dialler:
         self.fault = ""
         self.refused = False
         self._kill_at = 0.0
-        self._trouble = Trouble(log, f"PPPoE connection {connection.name} is up again")
+        self._trouble = FailureLog(log, f"PPPoE connection {connection.name} is up again")
 
     @property
     def is_up(self) -> bool:
@@ -80,7 +80,7 @@ class Dialler:
             self.pppd.start()
         except ConfigError as error:
             self.pppd = None
-            self.fault = joined([error.message, error.remedy])
+            self.fault = join_sentences([error.message, error.remedy])
             self._schedule_redial(now, REDIAL_DELAYS_S)
 
     def release(self, now: float) -> None:
@@ -385,7 +385,9 @@ class PPPoE(Participant):
         yield Alarm(
             f"pppoe_{dialler.connection.name}",
             "critical" if dialler.connection.default_route else "warning",
-            joined([Sentence("PPPoE connection %(name)s is down.", name=dialler.connection.name), dialler.fault]),
+            join_sentences(
+                [Sentence("PPPoE connection %(name)s is down.", name=dialler.connection.name), dialler.fault]
+            ),
             Sentence("Correct the user name and password.")
             if dialler.refused
             else Sentence(

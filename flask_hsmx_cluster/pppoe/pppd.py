@@ -19,7 +19,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence, printable_only
+from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..errors import ConfigError, cause_of
 from .config import Connection
 
@@ -51,7 +51,7 @@ _ETHERTYPE = 0x8863
 _PADT = 0xA7
 
 
-def quoted(text: str) -> str:
+def quote_option(text: str) -> str:
     """Quote a text as one word of pppd's options file.
 
     :raises ConfigError: pppd could take it for more than one word.
@@ -91,14 +91,14 @@ def options(connection: Connection, privileged: bool) -> str:
         "lcp-max-terminate 1",
         f"ipcp-restart {CONFIGURE_INTERVAL_S}",
         f"ipcp-max-configure {CONFIGURE_ATTEMPTS}",
-        f"ipparam {quoted(connection.name)}",
-        f"user {quoted(connection.user)}",
-        f"password {quoted(connection.password)}",
+        f"ipparam {quote_option(connection.name)}",
+        f"user {quote_option(connection.user)}",
+        f"password {quote_option(connection.password)}",
     ]
     if connection.service:
-        lines.append(f"rp_pppoe_service {quoted(connection.service)}")
+        lines.append(f"rp_pppoe_service {quote_option(connection.service)}")
     if connection.concentrator:
-        lines.append(f"rp_pppoe_ac {quoted(connection.concentrator)}")
+        lines.append(f"rp_pppoe_ac {quote_option(connection.concentrator)}")
     if not connection.default_route:
         lines.append("nodefaultroute")
     return "\n".join(lines) + "\n"
@@ -219,7 +219,7 @@ class PppdLog:
         self.ended_properly = True
 
     def _on_error(self, why: str) -> None:
-        reason = printable_only(why)[:80]
+        reason = replace_unprintable(why)[:80]
         self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=reason)
 
 

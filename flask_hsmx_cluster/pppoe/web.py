@@ -16,14 +16,14 @@ from ..core.settings.json_form import (
     SettingsJson,
 )
 from ..core.values import read
-from ..core.web.access import needs
-from ..core.web.form_fields import clean, parsed_by, trimmed
+from ..core.web.access import requires_permission
+from ..core.web.form_fields import clean, make_parser_validator, make_trim_filter
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, ports, require_valid_form, send, show_message
 from ..errors import Finding
 from ..settings.entries import EntryForm, EntryPage
 from ..settings.fields import NamedEntries
-from ..settings.form_fields import PortField, number
+from ..settings.form_fields import PortField, build_number_field
 from ..settings.forms import RevisionForm
 from .api import STATUS, SetConnection
 
@@ -35,10 +35,10 @@ CONNECTIONS = NamedEntries[ConnectionJson](
     missing=lambda name: _("There is no PPPoE connection %(name)s.", name=name),
     taken=lambda name: _("A connection named %(name)s already exists.", name=name),
 )
-_trim_text = trimmed(config.MAX_TEXT_LENGTH + 1)
+_trim_text = make_trim_filter(config.MAX_TEXT_LENGTH + 1)
 
 
-@parsed_by
+@make_parser_validator
 def _require_printable(text: str) -> None:
     """Refuse a text that is not printable. The error does not quote the text, which may be a password."""
     if len(text.encode()) > config.MAX_TEXT_LENGTH or not text.isprintable():
@@ -53,7 +53,7 @@ class PPPoEForm(EntryForm):
     password = PasswordField(validators=[_require_printable])
     service = StringField(filters=[_trim_text], validators=[_require_printable])
     concentrator = StringField(filters=[_trim_text], validators=[_require_printable])
-    mtu = number(config.MTU)
+    mtu = build_number_field(config.MTU)
     default_route = BooleanField(default=True)
     enabled = BooleanField(default=True)
 
@@ -66,7 +66,7 @@ class PPPoEPage(EntryPage[PPPoEForm]):
     edit_template = "pppoe_edit"
     forms = {"": PPPoEForm}
 
-    def list_context(self, forms: Mapping[str, PPPoEForm], submitted: PPPoEForm | None) -> dict[str, object]:
+    def build_list_context(self, forms: Mapping[str, PPPoEForm], submitted: PPPoEForm | None) -> dict[str, object]:
         (form,) = forms.values()
         status = send(GetStatus())
         form.port.suggest(ports())
@@ -79,9 +79,9 @@ class PPPoEPage(EntryPage[PPPoEForm]):
             "edits": {"sign": _choose_sign_and_kind, "unknown": unknown_state},
         }
 
-    def edit_context(self, form: PPPoEForm, name: str) -> dict[str, object]:
+    def build_edit_context(self, form: PPPoEForm, name: str) -> dict[str, object]:
         form.port.suggest(ports())  # a port that only the peer has is accepted, too
-        return super().edit_context(form, name)
+        return super().build_edit_context(form, name)
 
     def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
         return kind, CONNECTIONS.named(self.settings, name)
@@ -111,7 +111,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.post("/pppoe/<name>/<any(connect, disconnect):wish>")(command_pppoe)
 
 
-@needs("administer")
+@requires_permission("administer")
 def command_pppoe(name: str, wish: str) -> PageResponse:
     """Connect or disconnect."""
     require_valid_form(RevisionForm())

@@ -7,7 +7,7 @@ from typing import Literal
 
 from ..core.health.status import Status
 from ..core.heartbeat.worker_clients import ACTIVE
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..errors import Finding
 from ..pppoe import api as pppoe_api
 from ..renewal import api as renewal_api
@@ -38,7 +38,7 @@ def find_obstacles(status: Status) -> Iterator[Finding]:
     if status["node"]["maintenance_left_s"] is not None or peer.get("maintenance"):
         yield Finding("maintenance", Sentence("A gateway is in maintenance."), Sentence("End the maintenance first."))
     elif not status["readiness"]["ready"]:
-        why = joined(status["readiness"]["reasons"])
+        why = join_sentences(status["readiness"]["reasons"])
         yield Finding(
             "ready",
             Sentence("A failover would not work now. %(why)s", why=why),

@@ -8,15 +8,15 @@ import time
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     send,
     subcommand,
     wants_json,
 )
-from ..core.cli.options import Parsed
+from ..core.cli.options import ParsedOption
 from ..core.i18n.translate import format_time
 from . import api, text
 from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
@@ -24,7 +24,7 @@ from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
 POLL_INTERVAL_S = 0.5
 
 
-@group("rehearsal", Section.OPERATE, order=40, short_help="Rehearse a failover and measure it.")
+@group("rehearsal", HelpSection.OPERATE, order=40, short_help="Rehearse a failover and measure it.")
 def rehearsal() -> None:
     """Fail over on purpose, measure the outage that guests see, check the services and compare the data."""
 
@@ -95,7 +95,7 @@ def _parse_time(typed: str) -> str:
 
 @subcommand(rehearsal)
 @click.argument("day", type=click.Choice(DAYS, case_sensitive=False))
-@click.argument("opens", metavar="HH:MM", type=Parsed("datetime", _parse_time))
+@click.argument("opens", metavar="HH:MM", type=ParsedOption("datetime", _parse_time))
 @click.option("--zone", required=True, help="The time zone, such as Europe/Brussels or UTC.")
 @click.option("--fail-back/--no-fail-back", default=True, help="Default: fail back.")
 def _allow(day: str, opens: str, zone: str, fail_back: bool) -> Output:

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
-from ..core.i18n.sentence import Sentence, keys_in, restored
+from ..core.i18n.sentence import Sentence, collect_sentence_keys, restore_sentences
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.values import Count, Text, between, max_length, read, write
@@ -70,7 +70,7 @@ class Book:
 
     def with_sentence_keys(self) -> Book:
         """Return the book as it is written and sent, so that its texts stay translatable."""
-        return _BookWithSentenceKeys(**vars(self), sentences=keys_in(write(self)))
+        return _BookWithSentenceKeys(**vars(self), sentences=collect_sentence_keys(write(self)))
 
     @classmethod
     def from_json(cls, data: object) -> Book:
@@ -78,7 +78,7 @@ class Book:
 
         :raises ValueError: the data is malformed.
         """
-        return read(cls, restored(data, data.get("sentences")) if isinstance(data, dict) else data)
+        return read(cls, restore_sentences(data, data.get("sentences")) if isinstance(data, dict) else data)
 
 
 @dataclass(frozen=True)

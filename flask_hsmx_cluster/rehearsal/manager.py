@@ -16,10 +16,10 @@ from ..core.decision import reasons
 from ..core.health.alarms import Alarm
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import Status
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.cluster import Cluster
-from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.manager import DORMANT_INTERVAL_S, Manager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc import user
@@ -228,7 +228,7 @@ class RehearsalManager(Manager):
     def alarms(self) -> Iterator[Alarm]:
         if (failed := self._logbook.book.find_unresolved_failure()) is not None:
             next_step = Sentence("Then rehearse again, or dismiss this alarm on the rehearsal page.")
-            yield Alarm("rehearsal", "warning", _describe_failure(failed), joined([failed.remedy, next_step]))
+            yield Alarm("rehearsal", "warning", _describe_failure(failed), join_sentences([failed.remedy, next_step]))
 
     # -- conducting ---------------------------------------------------------------------------------------------
 
@@ -307,7 +307,7 @@ class RehearsalManager(Manager):
 
     def _run_rehearsal(self, run: Run) -> None:
         try:
-            with user.acting(run.sheet.by):
+            with user.act_as(run.sheet.by):
                 self._record_result(run.conduct())
         finally:
             if self._run is run:
@@ -360,7 +360,7 @@ class RehearsalManager(Manager):
     # -- the job ------------------------------------------------------------------------------------------------
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (lambda: WATCH_INTERVAL_S if self._logbook.book.running() else DORMANT_S, self.maintain)}
+        return {JOB: (lambda: WATCH_INTERVAL_S if self._logbook.book.running() else DORMANT_INTERVAL_S, self.maintain)}
 
     def maintain(self) -> str:
         """Synchronise the logbook, fail an abandoned rehearsal, and start the weekly rehearsal if it is due."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import PeerRequest, Reply
 from ..errors import ClusterError, RequestRefused, cause_of
@@ -275,7 +275,7 @@ class Run:
         if results and results[0].state != "good":
             cause = Sentence("%(service)s did not work on %(name)s.", service=results[0].name, name=name)
             raise RequestRefused(
-                joined([cause, results[0].problem]), Sentence("See the agent's log on %(name)s.", name=name)
+                join_sentences([cause, results[0].problem]), Sentence("See the agent's log on %(name)s.", name=name)
             )
 
     def _compare_data(self, comparer: DataComparer) -> None:
@@ -294,12 +294,12 @@ class Run:
             )
         if state["result"] is None:
             raise RequestRefused(
-                joined([Sentence("The data could not be compared."), state["error"]]), state.get("remedy", "")
+                join_sentences([Sentence("The data could not be compared."), state["error"]]), state.get("remedy", "")
             )
         tables = state["result"]["tables"]
         if problem := next((table for table in tables if table.get("problem") and not table["differing"]), None):
-            cause = joined([problem["table"], problem["problem"]], ": ")
-            raise RequestRefused(joined([Sentence("The data could not be compared."), cause]))
+            cause = join_sentences([problem["table"], problem["problem"]], ": ")
+            raise RequestRefused(join_sentences([Sentence("The data could not be compared."), cause]))
         differing = [
             table["table"]
             for table in tables

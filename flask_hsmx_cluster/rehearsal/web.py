@@ -13,7 +13,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import zone_name
 from ..core.web import forms
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.form_fields import ChoiceField, clean
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
@@ -91,19 +91,19 @@ def register(blueprint: Blueprint) -> None:
     add_menu_entry(MenuEntry(MenuSection(40, Sentence("Rehearsal")), 10, Sentence("Rehearsal"), "rehearsal"))
 
 
-@needs("view")
+@requires_permission("view")
 def rehearsal() -> PageResponse:
     """Show whether a rehearsal can begin, the weekly window, and the sheets."""
     return page("rehearsal", overview=send(GetRehearsals()), say=_TEMPLATE_TEXT)
 
 
-@needs("view")
+@requires_permission("view")
 def rehearsal_sheet(sheet_id: str) -> PageResponse:
     """Show a sheet, or the progress of its rehearsal."""
     return page("rehearsal_sheet", **_build_sheet_context(sheet_id))
 
 
-@needs("view")
+@requires_permission("view")
 def rehearsal_live(sheet_id: str) -> PageResponse:
     """Return the part of the sheet that refreshes automatically."""
     return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_build_sheet_context(sheet_id))
@@ -115,7 +115,7 @@ def _build_sheet_context(sheet_id: str) -> dict[str, object]:
     return {"sheet": send(GetSheet(id=sheet_id)), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_begin() -> PageResponse:
     """Begin a rehearsal. The agent answers before the virtual IP moves."""
     require_valid_form(forms.ActionForm())
@@ -127,28 +127,28 @@ def rehearsal_begin() -> PageResponse:
     return redirect(url_for(".rehearsal_sheet", sheet_id=sheet["id"]), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_stop() -> PageResponse:
     """Stop the rehearsal that is under way."""
     require_valid_form(forms.ActionForm())
     return redirect(url_for(".rehearsal_sheet", sheet_id=send(StopRehearsal())["id"]), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_dismiss() -> PageResponse:
     """End the alarm of a failed rehearsal."""
     require_valid_form(forms.ActionForm())
     return _confirm_and_redirect(send(DismissFailure()), _("The alarm is dismissed. The sheet is kept."))
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_window() -> PageResponse:
     """Show the form of the weekly window."""
     window = send(GetRehearsals())["window"]
     return _render_window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_allow() -> PageResponse:
     """Allow a rehearsal each week."""
     form = WindowForm()
@@ -163,7 +163,7 @@ def _render_window_page(form: WindowForm) -> str:
     return page("rehearsal_window", form=form, zones=sorted(available_timezones()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def rehearsal_disallow() -> PageResponse:
     """Withdraw the weekly window."""
     require_valid_form(forms.ActionForm())

@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     echo,
     group,
     send,
@@ -16,7 +16,7 @@ from . import api, text
 from .steps import Kind
 
 
-@group("renewal", Section.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
+@group("renewal", HelpSection.OPERATE, order=50, short_help="Renew certificates and upgrade gateways.")
 def renewal() -> None:
     """Renew certificates and upgrade gateways.
 

@@ -26,7 +26,7 @@ from ..core.node.manager import Manager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
-from ..core.rpc.worker_process import BARE, parse_message
+from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
 from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused, cause_of
 from ..settings.preflight import MIN_PROTOCOL
@@ -82,7 +82,7 @@ def fetch_certificate(where: str) -> Certificate:
         ) from None
     try:
         process = subprocess.run(
-            [*BARE, *module_command("flask_hsmx_cluster.renewal")],
+            [*DROP_CAPABILITIES, *module_command("flask_hsmx_cluster.renewal")],
             capture_output=True,
             timeout=PROBE_TIMEOUT_S,
             input=json.dumps({"host": host, "port": int(port)}).encode(),
@@ -290,7 +290,7 @@ class RenewalManager(Manager):
         renewal = self._renewals.load() if self._cluster.revision_state() is not None else None
         return renewal if renewal is not None and self._belongs_to_this_pair(renewal) else None
 
-    def failback_obstacle(self) -> str:
+    def find_failback_obstacle(self) -> str:
         """Suspend the automatic failback during a renewal, which has its own failover steps."""
         return Sentence("a renewal or an upgrade is under way") if self.under_way() else ""
 

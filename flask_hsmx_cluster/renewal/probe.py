@@ -12,8 +12,8 @@ import ssl
 from cryptography import x509
 from cryptography.x509.oid import ExtensionOID, NameOID
 
-from ..core.i18n.sentence import Sentence, printable_only
-from ..core.rpc.http_tls import handshake_failure
+from ..core.i18n.sentence import Sentence, replace_unprintable
+from ..core.rpc.http_tls import describe_handshake_failure
 from ..errors import ClusterError, cause_of
 from .certificate import MAX_CHARACTERS, MAX_NAMES, Certificate
 
@@ -55,7 +55,7 @@ def read_certificate(host: str, port: int) -> Certificate:
         raise CertificateUnavailable(Sentence("%(where)s does not answer in time", where=where)) from None
     except ssl.SSLError as error:
         raise CertificateUnavailable(
-            Sentence("%(where)s %(error)s", where=where, error=handshake_failure(error))
+            Sentence("%(where)s %(error)s", where=where, error=describe_handshake_failure(error))
         ) from None
     except OSError as error:
         raise CertificateUnavailable(
@@ -93,4 +93,4 @@ def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:
 
 
 def _clean_name(text: str) -> str:
-    return printable_only(text, " ")[:MAX_CHARACTERS]
+    return replace_unprintable(text, " ")[:MAX_CHARACTERS]

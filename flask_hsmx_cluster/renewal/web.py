@@ -12,7 +12,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus
 from ..core.web import forms, handover
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, may_administer, page, require_valid_form, send, show_message
 from ..core.web.status_parts import add_status_context
@@ -53,13 +53,13 @@ def _build_status_context(status: Status) -> dict[str, object]:
     return {"renewal": text.summarize(STATUS.of(status))}
 
 
-@needs("view")
+@requires_permission("view")
 def renewal() -> PageResponse:
     """Show certificates, versions and the renewal's steps."""
     return page("renewal", **_build_template_context())
 
 
-@needs("view")
+@requires_permission("view")
 def renewal_live() -> PageResponse:
     """Return the part of the page that refreshes automatically."""
     return render_template("hsmx_cluster/_renewal.html", **_build_template_context())
@@ -70,7 +70,7 @@ def _build_template_context() -> dict[str, object]:
     return {"status": status, "told": STATUS.of(status), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
 
-@needs("administer")
+@requires_permission("administer")
 def renewal_look() -> PageResponse:
     """Make both gateways probe their certificates now."""
     require_valid_form(forms.ActionForm())
@@ -79,7 +79,7 @@ def renewal_look() -> PageResponse:
     return redirect(url_for(".renewal"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def renewal_begin() -> PageResponse:
     """Begin a renewal."""
     require_valid_form(forms.ActionForm())
@@ -87,7 +87,7 @@ def renewal_begin() -> PageResponse:
     return redirect(url_for(".renewal"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def renewal_end() -> PageResponse:
     """End the renewal that is under way."""
     require_valid_form(forms.ActionForm())
@@ -96,14 +96,14 @@ def renewal_end() -> PageResponse:
     return redirect(url_for(".renewal"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def renewal_failover_page() -> PageResponse:
     """Show what the failover will do."""
     return page("renewal_failover", status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def renewal_failover() -> PageResponse:
     """Fail over, and return to the renewal page."""
     require_valid_form(forms.ActionForm())
-    return handover.perform(lambda: describe_failover(send(FailOver())), ".renewal")
+    return handover.run_role_action(lambda: describe_failover(send(FailOver())), ".renewal")

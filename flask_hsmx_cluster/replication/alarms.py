@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.cluster import Cluster
 from ..core.store.store import NodeStore
@@ -178,7 +178,9 @@ class ReplicationAlarms:
         self._scope_alarm = (
             None
             if mismatch is None
-            else Alarm("scopes_differ", "critical", mismatch.text, joined([self._advise_upgrade(), _AFTER_UPGRADE]))
+            else Alarm(
+                "scopes_differ", "critical", mismatch.text, join_sentences([self._advise_upgrade(), _AFTER_UPGRADE])
+            )
         )
         self.set_peer_alarms(info["alarms"])
 
@@ -303,7 +305,7 @@ class ReplicationAlarms:
         remedy = str(checks.get("failure_remedy", "")) if checks else ""
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
-        text = joined(
+        text = join_sentences(
             [
                 Sentence(
                     "%(own)s cannot store the changes from %(peer)s and is falling behind. %(peer)s keeps them in the "
@@ -374,8 +376,8 @@ def _group_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]
         severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
         text = same[0]["text"]
         if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows this alarm too
-            text = joined([own, text], ": ")
-        yield Alarm(key, severity, joined([text, more]), same[0]["remedy"])
+            text = join_sentences([own, text], ": ")
+        yield Alarm(key, severity, join_sentences([text, more]), same[0]["remedy"])
 
 
 def _version_sort_key(text: str) -> tuple[tuple[int, str], ...]:

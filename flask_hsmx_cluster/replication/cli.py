@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import click
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     command,
     echo,
     group,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from .prepare.prepare import Preparation, Removal
 
 
-@group("database", Section.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")
+@group("database", HelpSection.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")
 def database() -> None:
     """Manage this gateway's PostgreSQL, the quarantine and archived data."""
 
@@ -133,7 +133,7 @@ def _print_status(status: Status) -> None:
             echo(f"  {label}: {value}")
 
 
-@command(Section.DATA, order=30)
+@command(HelpSection.DATA, order=30)
 def coverage() -> Output:
     """Show which tables and columns are shared.
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from ..core.decision.events import Severity
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableComparison
 from .checks.verdict import judge_all_tables
 
@@ -158,7 +158,7 @@ def _describe_differences(tables: list[TableComparison]) -> Iterator[str]:
         if count := table.get("differing_rows") or len(table["differing"]):
             yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
         elif table.get("problem"):
-            yield joined([table["table"], table["problem"]], ": ")
+            yield join_sentences([table["table"], table["problem"]], ": ")
         else:
             yield Sentence("%(table)s: some rows changed too often to be compared", table=table["table"])
     if len(tables) > MAX_TABLES_NAMED:

@@ -15,9 +15,9 @@ from ..core.health.proofs import Proof
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.logs import Trouble
+from ..core.logs import FailureLog
 from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
 from ..core.node.peer import PeerRPC
@@ -76,7 +76,7 @@ LINK_INTERVAL_S = 0.5
 _NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
 
 
-def link_addresses(settings: Settings, node_id: str) -> list[str]:
+def list_link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's addresses on the links that carry data, sync first."""
     links = [link for kind in ("sync", "backup") for link in settings.links if link.kind == kind]
     return [str(link.ends[node_id].address.ip) for link in links if node_id in link.ends]
@@ -178,7 +178,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._leave_request: type | None = None  # the request already sent while this gateway is outside of a cluster
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinkSelector()
-        self._peer_unknown = Trouble(log, "The other gateway's database is known")
+        self._peer_unknown = FailureLog(log, "The other gateway's database is known")
         self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
 
     # -- jobs -------------------------------------------------------------------------------------------------
@@ -198,13 +198,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self.when_shared(lambda: schedule(self.data_jobs()))
         schedule(self.periodic_jobs())
 
-    def notice_leave(self) -> None:
+    def on_leave(self) -> None:
         self.set_up()
 
     def directories(self) -> list[str]:
         return [directory] if (directory := self.directory()) else []
 
-    def database_fault(self) -> str:
+    def find_database_fault(self) -> str:
         return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")
 
     @provides(api.STATUS)
@@ -245,7 +245,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 call()
         return self._worker.shared
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         if self.shared:
             self.set_up()
 
@@ -253,7 +253,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Start the replicator if necessary, and send it the changed configuration."""
         if not self.notice():
             return Sentence("the database is not shared")
-        with self._setting_up():
+        with self._lock_for_setup():
             result = self._set_up()
         if self._reapply_due:
             self._cluster.reapply()  # from now on a term grants the right to write
@@ -285,7 +285,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._alarms.forget()
             return Sentence("not in a cluster")
         wanted = self._build_setup(
-            dsn, self._describe_peer(), link_addresses(revision_state.applied.settings, self._cluster.node_id)
+            dsn, self._describe_peer(), list_link_addresses(revision_state.applied.settings, self._cluster.node_id)
         )
         if wanted != self._applied_setup:
             keep = self._cluster.role() == "active" or self._applied_setup is None
@@ -377,8 +377,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._peer_info = None
             return None
         info = self._fetch_peer_info(peer.node_id)
-        addresses = link_addresses(settings, peer.node_id)
-        former = link_addresses(revision_state.there.settings, peer.node_id) if revision_state.there else []
+        addresses = list_link_addresses(settings, peer.node_id)
+        former = list_link_addresses(revision_state.there.settings, peer.node_id) if revision_state.there else []
         return {
             "node_id": peer.node_id,
             "name": peer.name,
@@ -509,7 +509,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if result["error"]:
             raise RequestRefused(result["error"])
         findings = Sentence("findings: %(n)s", n=len(result["findings"])) if result["findings"] else ""
-        return joined([*result["done"], findings], "; ") or Sentence("OK")
+        return join_sentences([*result["done"], findings], "; ") or Sentence("OK")
 
     def choose_link(self) -> str:
         """On the passive gateway: route replication over a link that carries heartbeats and large packets."""
@@ -579,7 +579,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return the findings that prevent this gateway's database from being shared."""
         gateway = preflight.GatewayData(self._config.node_name, self.survey(settings))
-        return list(preflight.check_own(gateway))
+        return list(preflight.check_one_gateway(gateway))
 
     def count_rows(self) -> dict[str, int] | None:
         """Return the number of rows by shared table; None if the database is not shared.
@@ -685,7 +685,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         else:
             last = Sentence("The last write was still unconfirmed after %(seconds)s s.", seconds=seconds)
         raise RequestRefused(
-            joined([slow, last]),
+            join_sentences([slow, last]),
             Sentence(
                 "No write was refused. Check that replication is running, and try again when the "
                 "gateways are less busy."

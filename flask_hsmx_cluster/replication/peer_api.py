@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
-from ..core.i18n.sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 from ..core.rpc.request import PeerRequest
 from ..core.values import Integer, PortNumber, matches, max_length, printable, read
 from .scope.scope import MAX_TABLES
@@ -21,7 +21,7 @@ def _read_system_id(data: object) -> str:
 
 
 def _read_alarm_text(data: object) -> str:
-    clean = printable_only(str(data)[:MAX_ALARM_LENGTH])
+    clean = replace_unprintable(str(data)[:MAX_ALARM_LENGTH])
     return data if isinstance(data, str) and data == clean else clean  # an unchanged Sentence stays translatable
 
 

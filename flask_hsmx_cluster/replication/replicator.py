@@ -196,7 +196,7 @@ class Replicator:
         """Remove the former peer's subscriptions, slots and access."""
         self.commits.request(connection, False)
         self._stop_following(connection)
-        subscriptions.forget_subscriptions(connection)
+        subscriptions.drop_local_subscriptions(connection)
         subscriptions.drop_all_slots(connection)
         access.drop_access(connection)
         self._peer_dsn = self._peer_here = ""

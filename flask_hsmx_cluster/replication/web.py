@@ -7,9 +7,9 @@ from flask import Blueprint, Response, jsonify
 from ..core.health.status import Status
 from ..core.i18n.sentence import Sentence
 from ..core.node.api import GetStatus
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
-from ..core.web.page import PageResponse, json_error, page, send
+from ..core.web.page import PageResponse, build_json_error, page, send
 from ..core.web.status_parts import add_status_context, add_status_parts
 from ..errors import ClusterError
 from . import text
@@ -39,22 +39,22 @@ def has_database(status: Status | None) -> bool:
     return host_database().is_replicable() or bool(status and STATUS.of(status))
 
 
-@needs("view")
+@requires_permission("view")
 def coverage() -> PageResponse:
     """Show what is shared of every table and field, and why."""
     return page("coverage", coverage=host_database().coverage())
 
 
-@needs("view")
+@requires_permission("view")
 def api_data_data() -> Response:
     """Return the state of the shared data, and how much waits in quarantine."""
     try:
         return jsonify(STATUS.of(send(GetStatus())))
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)
 
 
-@needs("view")
+@requires_permission("view")
 def api_data_coverage() -> Response:
     """Return which tables and columns are shared."""
     return jsonify(host_database().coverage().as_dict())

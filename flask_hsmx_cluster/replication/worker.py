@@ -11,7 +11,7 @@ from typing import Any
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import Reply, Request
-from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, sockets_to_agent
+from ..core.rpc.worker import AgentSocket, Answer, WorkerDispatcher, open_agent_sockets
 from ..core.rpc.worker_api import CommitEvent, Demote, FollowerReport, Promote, RenewWriteLease, StopWrites
 from ..errors import ClusterError, RequestRefused
 from .postgres.connections import translate_errors
@@ -129,4 +129,4 @@ def main() -> None:
     # The host may set these for connections of its own, PGHOSTADDR or PGSERVICE for example.
     for name in [name for name in os.environ if name.startswith("PG")]:
         del os.environ[name]
-    ReplicationWorker(*sockets_to_agent()).run()
+    ReplicationWorker(*open_agent_sockets()).run()

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ..core.cli.base import (
+    HelpSection,
     Output,
-    Section,
     command,
     echo,
     send,
@@ -14,7 +14,7 @@ from ..core.node.api import GetStatus
 from . import api, text
 
 
-@command(Section.STATE, order=70)
+@command(HelpSection.STATE, order=70)
 def services() -> Output:
     """Show services, hooks and checks."""
     status = send(GetStatus())

@@ -270,12 +270,12 @@ class ServicesConfig(JsonConfig):
 
 
 @lru_cache(maxsize=1)
-def declared_services(text: str) -> ServicesConfig:
+def read_services_config(text: str) -> ServicesConfig:
     """Return the firmware's declarations from the agent's configuration; empty ones if it has none."""
     return ServicesConfig.from_json(text) if text else ServicesConfig()
 
 
-def service_from(data: object) -> Service:
+def parse_service(data: object) -> Service:
     """Parse a service from the host app's declaration.
 
     :raises ConfigError: the declaration is invalid; the message names the field.
@@ -283,7 +283,7 @@ def service_from(data: object) -> Service:
     return _read_declaration(Service, data)
 
 
-def hook_from(data: object) -> Hook:
+def parse_hook(data: object) -> Hook:
     """Parse a command hook from the host app's declaration.
 
     :raises ConfigError: the declaration is invalid; the message names the field.
@@ -293,7 +293,7 @@ def hook_from(data: object) -> Hook:
     return _read_declaration(Hook, data)
 
 
-def guest_check_from(data: object) -> GuestCheck:
+def parse_guest_check(data: object) -> GuestCheck:
     """Parse a guest check from the host app's declaration.
 
     :raises ConfigError: the declaration is invalid; the message names the field.

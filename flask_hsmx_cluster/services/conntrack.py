@@ -22,7 +22,7 @@ from pathlib import Path
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
-from ..core.logs import Trouble
+from ..core.logs import FailureLog
 from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
 from .api import ConntrackCommit
@@ -142,8 +142,8 @@ class ConnectionTracking(Participant):
         self._reception = LinkReception()
         self._first_port = ""
         self._problem: ClusterError | None = None
-        self._trouble = Trouble(log, "conntrackd is running again")  # only logs; operators are informed by an alarm
-        self._holding = Trouble(log, "Packets are no longer held back", logging.WARNING)
+        self._trouble = FailureLog(log, "conntrackd is running again")  # only logs; operators are informed by an alarm
+        self._holding = FailureLog(log, "Packets are no longer held back", logging.WARNING)
         self._started_s = self._next_start_s = self._next_poll_s = 0.0
         self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._entries: dict[str, int] = {}

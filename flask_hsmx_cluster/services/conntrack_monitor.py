@@ -11,7 +11,7 @@ from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
@@ -63,7 +63,7 @@ def find_worst_fault(
     if lost := [direction for direction, report in directions if not report.hears]:
         text = Sentence(
             "conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a failover.",
-            directions=joined(lost, ", "),
+            directions=join_sentences(lost, ", "),
         )
         if not peer_health:
             remedy = Sentence("%(remedy)s Check that conntrackd is running on %(peer)s.", remedy=remedy, peer=peer)
@@ -78,7 +78,7 @@ def find_worst_fault(
     if peer_health and blocked:
         text = Sentence(
             "conntrackd is blocked %(where)s: guests' connections depend on the other link.",
-            where=joined(blocked, ", "),
+            where=join_sentences(blocked, ", "),
         )
         return Alarm("conntrack_link", "warning", text, remedy)
     return None

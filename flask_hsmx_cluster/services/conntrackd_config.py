@@ -12,7 +12,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
-from ..core.linux.nftables import ToolFailed, checked_address, checked_port, matching
+from ..core.linux.nftables import ToolFailed, build_address_matches, validate_address, validate_port
 from ..core.values import Address
 from .worker_api import ConntrackSetup
 
@@ -82,14 +82,14 @@ class ConntrackConfig:
                 Sentence("Shorten HSMX_CLUSTER_STATE_DIR."),
             )
         links = tuple(
-            ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
+            ConntrackLink(validate_port(link["port"]), validate_address(link["own"]), validate_address(link["peer"]))
             for link in setup["links"]
         )
         if not links or any(type(link.own) is not type(link.peer) for link in links):
             raise ToolFailed(
                 Sentence("conntrackd needs a link to the other gateway, with both addresses of one family.")
             )
-        shared = tuple(checked_address(address) for address in setup["shared"])
+        shared = tuple(validate_address(address) for address in setup["shared"])
         return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
 
     @property
@@ -118,7 +118,7 @@ def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connect
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
     channels = "\n".join(_render_channel(link, first=number == 0) for number, link in enumerate(links))
-    ignored = sorted({*own, *setup.shared, *(checked_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
+    ignored = sorted({*own, *setup.shared, *(validate_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
     addresses = "\n".join(f"\t\t\t{_get_family_name(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
@@ -169,7 +169,7 @@ def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
         f"{_to_nft_family(link.own)} daddr {link.own} udp dport {UDP_PORT} accept"
         for link in setup.links
     )
-    known = "\n".join(f"        {condition} accept" for condition in matching("daddr", list(own)))
+    known = "\n".join(f"        {condition} accept" for condition in build_address_matches("daddr", list(own)))
     return f"""\
     set held {{
         type nf_proto; flags timeout;

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..core.health.proofs import MAX_AGE_S, Proof
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.values import read
 from ..errors import cause_of
@@ -64,7 +64,7 @@ RETRY_INTERVAL_S = 1.0
 GRACE_S = 10.0
 
 
-class NotServed(Exception):
+class GuestProbeFailed(Exception):
     """A guest's request would fail.
 
     :param upstream: the cause seems to lie beyond the gateway, so it would affect the peer too.
@@ -75,7 +75,7 @@ class NotServed(Exception):
         self.upstream = upstream
 
 
-def portal(address: str, port: int, path: str, limit_s: float) -> None:
+def probe_portal(address: str, port: int, path: str, limit_s: float) -> None:
     """Request a page by HTTP. A redirect counts as success, because captive portals answer with redirects."""
     host = (f"[{address}]" if ":" in address else address) + ("" if port == 80 else f":{port}")
     page = f"http://{host}{path}"
@@ -90,12 +90,12 @@ def portal(address: str, port: int, path: str, limit_s: float) -> None:
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
-        raise NotServed(Sentence("%(page)s does not answer with HTTP.", page=page))
+        raise GuestProbeFailed(Sentence("%(page)s does not answer with HTTP.", page=page))
     if (code := int(status[1])) >= 400 and code != 511:  # 511 asks for a login (RFC 6585)
-        raise NotServed(Sentence("%(page)s answers with status %(code)s.", page=page, code=code))
+        raise GuestProbeFailed(Sentence("%(page)s answers with status %(code)s.", page=page, code=code))
 
 
-def dns(address: str, name: str, limit_s: float) -> None:
+def probe_dns(address: str, name: str, limit_s: float) -> None:
     """Resolve a name through the gateway's DNS server."""
     server = Sentence("DNS at %(address)s", address=address)
     with _report_socket_errors(server):
@@ -104,19 +104,19 @@ def dns(address: str, name: str, limit_s: float) -> None:
         except TimeoutError:
             # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
             _query_dns(address, "version.bind", _CHAOS_TXT, limit_s)
-            raise NotServed(
+            raise GuestProbeFailed(
                 Sentence("%(server)s gets no answer for %(name)s from its upstream servers.", server=server, name=name),
                 upstream=True,
             ) from None
     if code or not answers:
         why = _DNS_ERRORS.get(code, f"RCODE {code}") if code else Sentence("the answer is empty")
-        raise NotServed(
+        raise GuestProbeFailed(
             Sentence("%(server)s has no address for %(name)s: %(why)s.", server=server, name=name, why=why),
             upstream=True,
         )
 
 
-def dhcp(device: str, router: str, limit_s: float) -> None:
+def probe_dhcp(device: str, router: str, limit_s: float) -> None:
     """Request a DHCP offer that names this router (RFC 2131). The offer is not accepted, so no lease is taken."""
     deadline = boot_time_s() + limit_s
     number = os.urandom(4)
@@ -141,23 +141,25 @@ def dhcp(device: str, router: str, limit_s: float) -> None:
                         return
                     offered = True
     if offered:
-        raise NotServed(
+        raise GuestProbeFailed(
             Sentence("DHCP on %(device)s does not name %(router)s as the router.", device=device, router=router)
         )
-    raise NotServed(Sentence("DHCP on %(device)s offers no address.", device=device))
+    raise GuestProbeFailed(Sentence("DHCP on %(device)s offers no address.", device=device))
 
 
-def uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
+def probe_uplink(device: str, address: str, targets: Sequence[tuple[str, int]], limit_s: float) -> None:
     """Connect to an internet host from an address in the guests' network, so that the guests' routes and NAT apply."""
     switch = "net/ipv6/conf/all/forwarding" if ":" in address else f"net/ipv4/conf/{device}/forwarding"
     with _report_socket_errors(Sentence("Interface %(device)s", device=device)):
         if Path("/proc/sys", switch).read_text().strip() == "0":
-            raise NotServed(Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch))
+            raise GuestProbeFailed(
+                Sentence("The kernel does not forward guests' packets: %(switch)s is 0.", switch=switch)
+            )
     try:
         probe_internet(targets, limit_s, source=address)
-    except NotServed:
+    except GuestProbeFailed:
         probe_internet(targets, limit_s)
-        raise NotServed(
+        raise GuestProbeFailed(
             Sentence(
                 "The gateway reaches the internet, but not from %(address)s: NAT or a route is wrong.", address=address
             )
@@ -172,8 +174,9 @@ def probe_internet(targets: Sequence[tuple[str, int]], limit_s: float, source: s
             return socket.create_connection((host, port), limit_s / len(targets), (source, 0)).close()
         except OSError as error:
             problems.append(Sentence("%(host)s port %(port)s: %(why)s", host=host, port=port, why=cause_of(error)))
-    raise NotServed(
-        Sentence("The internet is not reachable (%(problems)s).", problems=joined(problems, "; ")), upstream=True
+    raise GuestProbeFailed(
+        Sentence("The internet is not reachable (%(problems)s).", problems=join_sentences(problems, "; ")),
+        upstream=True,
     )
 
 
@@ -191,7 +194,7 @@ def answers_ping(address: str, limit_s: float) -> bool:
     return False
 
 
-def own_address_beside(address: str, device: str) -> str:
+def find_own_address_in_network(address: str, device: str) -> str:
     """Return this machine's address in the network of another address; empty if it has none."""
     with contextlib.suppress(OSError), _open_udp_socket(address) as connection:
         if ":" in address:
@@ -207,7 +210,9 @@ def _report_socket_errors(server: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise NotServed(Sentence("%(whom)s does not answer: %(why)s.", whom=server, why=cause_of(error))) from None
+        raise GuestProbeFailed(
+            Sentence("%(whom)s does not answer: %(why)s.", whom=server, why=cause_of(error))
+        ) from None
 
 
 def _open_udp_socket(address: str) -> socket.socket:
@@ -272,7 +277,7 @@ class ProbeState:
     def run(self, probe: Callable[[], None]) -> None:
         try:
             probe()
-        except NotServed as error:
+        except GuestProbeFailed as error:
             self.problem = error.args[0]
             self.upstream = error.upstream
             self.failures = self.failures + 1
@@ -353,7 +358,7 @@ class _Prober:
 
     def _reaches_active(self) -> bool:
         """Ping the active gateway. Without a reply, the fault may be in this gateway's own cable or switch port."""
-        if self.check.kind == "uplink" or not own_address_beside(self.address, self._device):
+        if self.check.kind == "uplink" or not find_own_address_in_network(self.address, self._device):
             return False
         return answers_ping(self.address, self.check.limit_s)
 
@@ -365,21 +370,21 @@ class _Prober:
         check = self.check
         if check.command:
             try:
-                Program(check.command, "guest_checks").succeed(check.limit_s)
+                Program(check.command, "guest_checks").wait_for_success(check.limit_s)
             except CommandFailed as error:
-                raise NotServed(error.message) from None
+                raise GuestProbeFailed(error.message) from None
         if check.runs_on == "both" and check.kind == "uplink":
             probe_internet(check.targets(), check.limit_s)
         elif check.runs_on == "both":
             if not self.active:
                 loopback = "::1" if check.ipv6 else "127.0.0.1"
-                self._own[self.address] = own_address_beside(self.address, self._device) or loopback
+                self._own[self.address] = find_own_address_in_network(self.address, self._device) or loopback
             self._probe_with_fallback(self._own.get(self.address, self.address))
 
     def _probe_with_fallback(self, address: str) -> None:
         try:
             self._probe_address(address)
-        except NotServed:
+        except GuestProbeFailed:
             if not self._fallback or address != self.address or (self.check.name, address) in self._in_use:
                 raise
             self._probe_address(self._fallback)
@@ -390,13 +395,13 @@ class _Prober:
         check = self.check
         match check.kind:
             case "portal":
-                portal(address, *check.portal_address(), check.limit_s)
+                probe_portal(address, *check.portal_address(), check.limit_s)
             case "dns":
-                dns(address, check.ask, check.limit_s)
+                probe_dns(address, check.ask, check.limit_s)
             case "dhcp":
-                dhcp(self._device, address, check.limit_s)
+                probe_dhcp(self._device, address, check.limit_s)
             case _:
-                uplink(self._device, address, check.targets(), check.limit_s)
+                probe_uplink(self._device, address, check.targets(), check.limit_s)
 
 
 class GuestChecks(Participant):

@@ -127,7 +127,7 @@ class Checks(Participant):
         try:
             if check.command:
                 mark = f"{self._owner}:checks"
-                Program(check.command, mark, privileged=False).succeed(check.limit_s)
+                Program(check.command, mark, privileged=False).wait_for_success(check.limit_s)
             else:
                 self._runner.call(check.number, check.limit_s, None)
         except AppNotLoaded:

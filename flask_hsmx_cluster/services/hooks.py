@@ -16,10 +16,10 @@ from typing import TypedDict
 
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
-from ..core.i18n.sentence import Sentence, joined, printable_only, restored
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, restore_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.logs import Trouble
-from ..core.redaction import redacted_output
+from ..core.logs import FailureLog
+from ..core.redaction import redact_output
 from ..core.values import read
 from ..errors import ClusterError
 from . import startable
@@ -37,7 +37,7 @@ MAX_RESTART_DELAY_S = 160.0
 REPLY_GRACE_S = 0.2
 #: An alarm is raised if the app has not loaded within this timeout, s.
 LOAD_TIMEOUT_S = 60.0
-_UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
+_UNREADABLE = FailureLog(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
 #: A hook's failure is shown until the hook succeeds again, but at most this long, s.
@@ -234,14 +234,14 @@ def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
     try:
         answer = json.loads(data)
         future = waiting.pop(answer["id"], None)
-        error = str(restored(answer["error"], answer.get("sentences")))
+        error = str(restore_sentences(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()
     if future is not None:
-        error = redacted_output(error, environment=os.environ)
-        future.set_result((error if error.isprintable() else printable_only(error))[:300])
+        error = redact_output(error, environment=os.environ)
+        future.set_result((error if error.isprintable() else replace_unprintable(error))[:300])
 
 
 @dataclass
@@ -381,14 +381,14 @@ class Hooks(Participant):
                 )
             self._outcomes[step, hook.name] = _HookResult(began, boot_time_s() - began, error)
         if failed:
-            raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
+            raise CommandFailed(join_sentences(failed), Sentence("The role change continued anyway."))
 
     def _call_hook(self, hook: Hook, context: HookContext) -> None:
         if hook.command:
             variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)
             try:
-                self._running.succeed(hook.limit_s)
+                self._running.wait_for_success(hook.limit_s)
             finally:
                 self._running = None
         else:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.values import read
 from ..errors import ClusterError
@@ -149,7 +149,7 @@ class ManagedService:
     def refresh(self) -> None:
         """Run the service's refresh command, which updates the kernel's state."""
         try:
-            Program(self.service.refresh, self.mark).succeed(self.service.limit_s)
+            Program(self.service.refresh, self.mark).wait_for_success(self.service.limit_s)
             self.stale = None
         except CommandFailed as error:
             self.stale = error
@@ -302,7 +302,7 @@ class FirmwareServices(Participant):
                         Sentence("%(name)s could not be started: %(why)s", name=managed.service.name, why=error.message)
                     )
         if failed:
-            raise CommandFailed(joined(failed), _RETRIED)
+            raise CommandFailed(join_sentences(failed), _RETRIED)
 
     def _start_service(self, managed: ManagedService) -> None:
         with self._lock:  # so that a stop cannot come between the check and the start
@@ -314,7 +314,7 @@ class FirmwareServices(Participant):
                 return
             starting = managed.program = Program(managed.commands()[0], managed.mark)
         try:
-            starting.succeed(managed.service.limit_s)
+            starting.wait_for_success(managed.service.limit_s)
         finally:
             managed.program = None
         managed.problem = None
@@ -351,7 +351,7 @@ class FirmwareServices(Participant):
             managed.set_running(False)
         for managed, program in stopping:
             try:
-                program.succeed(managed.service.limit_s)
+                program.wait_for_success(managed.service.limit_s)
                 managed.problem = None
                 managed.failures = 0
                 managed.status_checked_at = boot_time_s()
@@ -360,7 +360,7 @@ class FirmwareServices(Participant):
             except ClusterError as error:
                 record_stop_failure(managed, error)
         if failed:
-            raise CommandFailed(joined(failed), _RETRIED)
+            raise CommandFailed(join_sentences(failed), _RETRIED)
 
     def _build_alarms(self, managed: ManagedService) -> list[Alarm]:
         wanted = self._should_run(managed)
@@ -372,7 +372,7 @@ class FirmwareServices(Participant):
                 name=name,
                 why=stale.message,
             )
-            remedy = joined([stale.remedy, _RETRIED])
+            remedy = join_sentences([stale.remedy, _RETRIED])
             return [Alarm(f"service_{name}", "critical", text, remedy)]
         if managed.obstacle and managed.runs is wanted:
             return [Alarm(f"service_{name}", "warning", managed.describe_start_problem(), startable.REMEDY)]
@@ -392,4 +392,4 @@ class FirmwareServices(Participant):
                 "Service %(name)s is still running on the passive gateway: %(why)s", name=name, why=problem.message
             )
         severity = "warning" if managed.runs and wanted else "critical"
-        return [Alarm(f"service_{name}", severity, text, joined([problem.remedy, _RETRIED]))]
+        return [Alarm(f"service_{name}", severity, text, join_sentences([problem.remedy, _RETRIED]))]

@@ -17,7 +17,7 @@ from ..core.heartbeat.worker_clients import BEFORE_ACTIVE, BEFORE_PASSIVE, Servi
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.node.cluster import Cluster
-from ..core.node.manager import DORMANT_S, START_TIMEOUT_S, WorkerManager
+from ..core.node.manager import DORMANT_INTERVAL_S, START_TIMEOUT_S, WorkerManager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.request import Reply, WorkerRequest
@@ -26,7 +26,7 @@ from ..core.store.store import NodeStore
 from ..core.values import write
 from ..errors import ClusterError
 from . import api, worker_api
-from .config import declared_services
+from .config import read_services_config
 from .guest_monitor import GuestMonitor
 from .interface import Stage
 from .planner import ParticipantPlan, Planner, compute_watchdog_timeout_s
@@ -69,7 +69,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self._node_name = config.node_name
         self._heartbeat = heartbeat
         self._client = client
-        self._declared = declared_services(config.services)
+        self._declared = read_services_config(config.services)
         self._planner = Planner(cluster, config)
         self._plan_functions: dict[str, PlanFunction] = {
             worker_api.CONNTRACK.name: self._planner.plan_conntrack,
@@ -109,14 +109,14 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._client.follow
 
     def _choose_interval_s(self, period_s: float) -> float:
-        return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_S
+        return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_INTERVAL_S
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         self.set_up(notify_heartbeat=False, within_s=START_TIMEOUT_S)
 
     def set_up(self, notify_heartbeat: bool = True, within_s: float | None = None) -> str:
         """Start the worker if it is needed and does not run, and configure it if anything has changed."""
-        with ExitStack() as afterwards, self._setting_up():
+        with ExitStack() as afterwards, self._lock_for_setup():
             settings = self._cluster.settings()
             plans = self._plan_participants(settings) if settings else {}  # outside of a cluster there are no roles
             follow = bool(plans)
@@ -186,7 +186,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def _report_health(self) -> None:
         """Report to the decision core the results of the checks that may cause a failover."""
-        report = self.report_of(worker_api.CHECKS)
+        report = self.get_participant_report(worker_api.CHECKS)
         states = {check["name"]: check["state"] for check in report["checks"]} if report else {}
         for number, name in enumerate(self._client.checks):
             if name in states:
@@ -201,7 +201,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def wake_condition(self) -> bool:
         return self.is_needed()
 
-    def notice_leave(self) -> None:
+    def on_leave(self) -> None:
         self.set_up()
 
     def declarations(self) -> Iterator[str]:
@@ -218,9 +218,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         if not self._client.follow and not self._conntrack_absent:
             return None
         problem = self._problem
-        services = self.report_of(worker_api.SERVICES)
-        hooks = self.report_of(worker_api.HOOKS)
-        checks = self.report_of(worker_api.CHECKS)
+        services = self.get_participant_report(worker_api.SERVICES)
+        hooks = self.get_participant_report(worker_api.HOOKS)
+        checks = self.get_participant_report(worker_api.CHECKS)
         return {
             "problem": problem.message if problem else "",
             "remedy": problem.remedy if problem else "",
@@ -231,18 +231,18 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             "checks": checks["checks"] if checks else [],
             "guest_checks": self.guest_monitor.status() if self.guest_monitor else [],
             "conntrack": {"state": "absent"} if self._conntrack_absent else self.conntrack_status(),
-            "passive_internet": self.report_of(worker_api.PASSIVE_INTERNET) or {},
+            "passive_internet": self.get_participant_report(worker_api.PASSIVE_INTERNET) or {},
         }
 
-    def report_of(self, key: ParticipantKey[Report]) -> Report | None:
+    def get_participant_report(self, key: ParticipantKey[Report]) -> Report | None:
         """Return a participant's last report; None before the first."""
         return key.extract_report(self._report["participants"])
 
     def conntrack_status(self) -> api.ConntrackStatus:
-        return self.report_of(worker_api.CONNTRACK) or {}
+        return self.get_participant_report(worker_api.CONNTRACK) or {}
 
     def _get_guest_check_results(self) -> list[api.GuestCheckStatus]:
-        report = self.report_of(worker_api.GUEST_CHECKS)
+        report = self.get_participant_report(worker_api.GUEST_CHECKS)
         return report["checks"] if report else []
 
     def proofs(self) -> list[Proof]:

@@ -16,7 +16,7 @@ from ipaddress import IPv4Address
 from pathlib import Path
 
 from ..core.linux import nftables
-from ..core.linux.nftables import checked_address, checked_port, run
+from ..core.linux.nftables import run, validate_address, validate_port
 from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
 from .interface import Participant
@@ -62,9 +62,9 @@ class PassiveInternetConfig:
         return cls(
             Path(setup["marker"]),
             (host.strip("[]"), int(port)),
-            checked_port(link["port"]),
-            checked_address(link["own"]),
-            checked_address(link["peer"]),
+            validate_port(link["port"]),
+            validate_address(link["own"]),
+            validate_address(link["peer"]),
         )
 
     @property

@@ -12,7 +12,7 @@ from ..core.agent_config import AgentConfig
 from ..core.linux.virtual_mac import device_name
 from ..core.node.cluster import Cluster
 from ..core.settings.model import LinkKind, Settings
-from .config import GuestCheck, declared_services
+from .config import GuestCheck, read_services_config
 from .worker_api import (
     ChecksSetup,
     ConntrackSetup,
@@ -64,7 +64,7 @@ class Planner:
     def __init__(self, cluster: Cluster, config: AgentConfig) -> None:
         self._cluster = cluster
         self._config = config
-        self._declared = declared_services(config.services)
+        self._declared = read_services_config(config.services)
         self._conntrack_directory = Path(config.state_dir, "conntrackd")
 
     def is_conntrackd_missing(self, settings: Settings) -> bool:

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 
-from ..core.i18n.sentence import Sentence, printable_only
+from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..errors import cause_of
 
 SYSTEMCTL = "/usr/bin/systemctl"
@@ -79,4 +79,4 @@ def _is_absent(path: str) -> bool:
 
 
 def _describe_missing_program(program: str) -> str:
-    return Sentence("%(program)s is missing or not executable.", program=printable_only(program))
+    return Sentence("%(program)s is missing or not executable.", program=replace_unprintable(program))

@@ -14,10 +14,10 @@ from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
 
-from ..core.i18n.sentence import Sentence, joined, printable_only
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
-from ..core.redaction import redacted_output
+from ..core.redaction import redact_output
 from ..errors import ClusterError, cause_of
 
 #: The environment variable that marks a child process with its owner and purpose.
@@ -116,7 +116,7 @@ class Program:
         finally:
             self._close()
 
-    def succeed(self, limit_s: float) -> None:
+    def wait_for_success(self, limit_s: float) -> None:
         """Wait for the program to exit successfully.
 
         :raises CommandFailed: it timed out, or exited with an error.
@@ -128,7 +128,7 @@ class Program:
             else:
                 cause = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
             raise CommandFailed(
-                Sentence("%(text)s.", text=joined([cause, self._last_line], ": ")),
+                Sentence("%(text)s.", text=join_sentences([cause, self._last_line], ": ")),
                 Sentence("Run it manually to see why."),
             )
 
@@ -142,9 +142,9 @@ class Program:
                 output.seek(0)
                 text = _extract_last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
             # redact before truncating: alarms and events quote this line.
-            text = redacted_output(text, self.argv, os.environ).strip()
+            text = redact_output(text, self.argv, os.environ).strip()
             line = text.splitlines()[-1] if text else ""
-            self._last_line = printable_only(line)[-MAX_LINE_LENGTH:].rstrip(".")
+            self._last_line = replace_unprintable(line)[-MAX_LINE_LENGTH:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal to the program and the processes in its session, unless the program has exited."""
@@ -161,7 +161,7 @@ def _extract_last_lines(output: bytes) -> bytes:
 
 def _create_bounded_file() -> FileIO:
     """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
-    return FileIO(file_io.memory_file("output", size=MAX_OUTPUT), "r+")
+    return FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+")
 
 
 def terminate_all(programs: Sequence[Program], limit_s: float) -> None:

@@ -17,7 +17,7 @@ from collections.abc import Iterable
 
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
-from ..core.rpc.worker import AgentSocket, WorkerDispatcher, sockets_to_agent
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.rpc.worker_api import SetStage, StageReachedEvent, StepFailedEvent
 from ..errors import ClusterError
 from .interface import Participant, Stage, Transition
@@ -131,7 +131,7 @@ class ServicesWorker:
 
 
 def main(participants: Iterable[Participant], transition: Transition) -> None:
-    worker = ServicesWorker(*sockets_to_agent(), participants, transition)
+    worker = ServicesWorker(*open_agent_sockets(), participants, transition)
     # The agent stops this process with SIGTERM.
     signal.signal(signal.SIGTERM, lambda *_: worker.end())
     try:

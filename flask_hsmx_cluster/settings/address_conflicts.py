@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ..core.i18n.sentence import Sentence
-from ..core.settings.interfaces import configured_addresses
+from ..core.settings.interfaces import get_configured_addresses
 from ..core.settings.model import Settings, VirtualIP
 from ..core.settings.networks import Alias, Network
 from ..errors import Finding, NetworkError
@@ -132,7 +132,7 @@ def check_own_addresses(
         str(address.ip): (node.node_id, port)
         for node in settings.nodes
         if node.node_id not in ports
-        for port, addresses in configured_addresses(peer_settings.interfaces, node.node_id).items()
+        for port, addresses in get_configured_addresses(peer_settings.interfaces, node.node_id).items()
         for address in addresses
     }
     owners |= {
@@ -146,7 +146,7 @@ def check_own_addresses(
     probes_left = MAX_PROBED_OWN
     for interface in settings.interfaces:
         for node, addresses in interface.addresses.items():
-            former = configured_addresses(present.interfaces, node).get(interface.port, ())
+            former = get_configured_addresses(present.interfaces, node).get(interface.port, ())
             for ip in (str(address.ip) for address in addresses if address not in former):
                 where = f"interfaces.{interface.port}.{node}"
                 owner, port = owners.get(ip, (node, interface.port))

@@ -11,18 +11,18 @@ from flask.cli import AppGroup
 
 from ..core.cli.base import (
     Command,
+    HelpSection,
     Output,
-    Section,
+    add_to_help_section,
     echo,
     json_option,
-    listed_in,
     prints_output,
     send,
     subcommand,
     wants_json,
 )
-from ..core.cli.options import int_range
-from ..core.rpc.request import arguments_of
+from ..core.cli.options import make_int_range
+from ..core.rpc.request import get_arguments
 from ..core.settings.json_form import AdvancedJson, LinkJson, SettingsJson
 from ..core.settings.model import LinkKind
 from ..core.values import read
@@ -44,7 +44,7 @@ class _CommandGroup(Command, AppGroup):
     """A command that also has subcommands."""
 
 
-@listed_in(Section.CONFIGURE, order=10)
+@add_to_help_section(HelpSection.CONFIGURE, order=10)
 @click.group(
     "settings", cls=_CommandGroup, invoke_without_command=True, short_help="Show, change or restore the settings."
 )
@@ -61,7 +61,7 @@ class _CommandGroup(Command, AppGroup):
 )
 @click.option(
     "--keep",
-    type=click.Choice(arguments_of(api.ResolveConflict)["keep"].schema["enum"]),
+    type=click.Choice(get_arguments(api.ResolveConflict)["keep"].schema["enum"]),
     help="Resolve a conflict: keep the settings entered on this gateway, or on the other gateway.",
 )
 @confirm_option
@@ -111,7 +111,7 @@ def revert() -> Output:
 @subcommand(_settings)
 @click.option(
     "--before",
-    type=int_range(api.ListRevisions, "before"),
+    type=make_int_range(api.ListRevisions, "before"),
     metavar="REVISION",
     help="List older revisions than this.",
 )
@@ -131,7 +131,7 @@ def _print_revisions(reply: api.RevisionList) -> None:
 
 
 @subcommand(_settings)
-@click.argument("revision", type=int_range(api.RestoreRevision, "revision"))
+@click.argument("revision", type=make_int_range(api.RestoreRevision, "revision"))
 @confirm_option
 @dry_run_option
 def restore(revision: int, confirm_within: int | None, dry_run: bool) -> Output:
@@ -160,7 +160,7 @@ def _print_settings(current: api.CurrentSettings) -> None:
     if not current["formed"] or current["settings"] is None:
         echo("This gateway is not in a cluster.")
         return
-    for label, text in differences.lines(current["settings"]).items():
+    for label, text in differences.describe_settings(current["settings"]).items():
         echo(f"{label + ':':32} {text}")
     echo(f"Revision {current['revision']}, {_describe_author(current)}.")
     print_unconfirmed(current.get("unconfirmed"))
@@ -190,14 +190,14 @@ def apply_edit(settings: SettingsJson, edit: str) -> None:
         if key in parsing.UNITS:
             settings["advanced"] |= read(AdvancedJson, {key: parsing.parse_time(value, parsing.UNITS[key])})
         elif key == "stale_wait_s":
-            settings["advanced"]["stale_wait_s"] = parsing.stale_wait(value)
+            settings["advanced"]["stale_wait_s"] = parsing.parse_stale_wait(value)
         elif key == "preferred":
             settings["advanced"]["preferred"] = "" if value == "none" else _find_node_id(settings, value)
         elif key == "references":
             settings["advanced"]["references"] = fields.parse_references(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
             virtual_ips = settings["virtual_ips"]
-            virtual_ips[int(part) - 1 : int(part)] = [fields.virtual_ip(value)] if value else []
+            virtual_ips[int(part) - 1 : int(part)] = [fields.parse_virtual_ip(value)] if value else []
         elif group in get_args(LinkKind):
             _set_link_end(settings, read(LinkKind, group), part, value)
         else:

@@ -7,14 +7,14 @@ from typing import Any
 import click
 
 from ..core.cli.base import Function
-from ..core.cli.options import Parsed, int_range
+from ..core.cli.options import ParsedOption, make_int_range
 from . import fields, parsing
 from .api import SaveOptions
 
-_LINK_END = Parsed("ADDRESS/PREFIX@PORT", fields.parse_link_end)
+_LINK_END = ParsedOption("ADDRESS/PREFIX@PORT", fields.parse_link_end)
 
 
-def link_options(function: Function) -> Function:
+def add_link_options(function: Function) -> Function:
     """Add the options for this gateway's link addresses."""
     for name, required, text in (
         ("--service", False, "Own address in the guest network."),
@@ -25,7 +25,7 @@ def link_options(function: Function) -> Function:
     return function
 
 
-class Time(click.types.IntParamType):
+class DurationType(click.types.IntParamType):
     """A duration, written in any unit and converted to a whole number of ``unit``."""
 
     def __init__(self, unit: str, bounds: click.IntRange | None = None) -> None:
@@ -45,7 +45,7 @@ class Time(click.types.IntParamType):
 
 confirm_option = click.option(
     "--confirm-within",
-    type=Time("s", int_range(SaveOptions, "confirm_within_s")),
+    type=DurationType("s", make_int_range(SaveOptions, "confirm_within_s")),
     help="Restore the former settings unless `settings confirm` follows within this time, such as 60s.",
 )
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show what would change; save nothing.")

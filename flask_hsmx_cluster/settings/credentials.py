@@ -17,7 +17,7 @@ _CONNECTION_ACCOUNT = ("name", "port", "user")
 _TARGET_ACCOUNT = ("name", "kind", "address", "user", "security", "fingerprint")
 
 
-def without_passwords(settings: SettingsJson) -> SettingsJson:
+def strip_passwords(settings: SettingsJson) -> SettingsJson:
     """Return settings with empty passwords."""
     masked = settings.copy()
     if "pppoe" in settings:
@@ -27,7 +27,7 @@ def without_passwords(settings: SettingsJson) -> SettingsJson:
     return masked
 
 
-def without_tokens(current: CurrentSettings) -> CurrentSettings:
+def mask_webhook_tokens(current: CurrentSettings) -> CurrentSettings:
     """Return the current settings, and those of a conflict, without the paths and queries of webhooks."""
     masked = current.copy()
     if settings := current["settings"]:
@@ -43,7 +43,7 @@ def _mask_url_paths(settings: SettingsJson) -> SettingsJson:
     return {**settings, "notify": [{**row, "address": mask_address(row)} for row in settings["notify"]]}
 
 
-def with_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
+def restore_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
     """Return settings in which empty passwords and hidden URL paths are the stored ones.
 
     The settings have not been checked yet. Malformed parts stay as they are, so that the reader can name them.

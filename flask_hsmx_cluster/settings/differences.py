@@ -7,8 +7,8 @@ from ipaddress import ip_interface
 from typing import NamedTuple
 
 from ..core.health.ports import PortJson
-from ..core.i18n.sentence import Sentence, joined
-from ..core.settings.addressing import address_fault
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.settings.addressing import find_address_fault
 from ..core.settings.interfaces import MAX_ADDRESSES
 from ..core.settings.json_form import (
     ConnectionJson,
@@ -42,7 +42,7 @@ class Line(NamedTuple):
     after: str
 
 
-def lines(settings: SettingsJson) -> dict[str, str]:
+def describe_settings(settings: SettingsJson) -> dict[str, str]:
     """Return the text of each setting by its label. IP aliases are only counted."""
     return dict(
         (
@@ -56,8 +56,8 @@ def lines(settings: SettingsJson) -> dict[str, str]:
 
 def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
     """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
-    left = lines(before)
-    right = lines(after)
+    left = describe_settings(before)
+    right = describe_settings(after)
     aliases = [
         line for line in _pair_lines(_describe_aliases(before), _describe_aliases(after)) if line.before != line.after
     ]
@@ -101,7 +101,7 @@ def summarise_differences(before: SettingsJson, after: SettingsJson) -> Differen
     }
 
 
-def moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
+def find_address_moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
     """Map each removed address to the address that replaces it. Both are without a prefix length.
 
     :param first: an address that is always listed, even if the list is cut short.
@@ -146,7 +146,7 @@ def _list_static_addresses(port: PortJson) -> list[str]:
     addresses = [
         str(address)
         for address in parse_own_addresses(port)
-        if not address_fault(address) and str(address) not in port.get("leased", ())
+        if not find_address_fault(address) and str(address) not in port.get("leased", ())
     ]
     return addresses[:MAX_ADDRESSES]
 
@@ -215,7 +215,7 @@ def _pair_lines(left: dict[str, str], right: dict[str, str]) -> list[Line]:
 
 def _join_texts(*parts: object) -> str:
     """Join the parts that are strings, so that a caller can omit a part with ``condition and text``."""
-    return joined([part for part in parts if part and isinstance(part, str)], ", ")
+    return join_sentences([part for part in parts if part and isinstance(part, str)], ", ")
 
 
 def _describe_address(entry: VirtualIPJson | LinkEndJson | NetworkJson) -> str:

@@ -9,14 +9,14 @@ from typing import Generic, TypeVar
 from flask import Blueprint, redirect, url_for
 from wtforms import Field
 
-from ..core.i18n.sentence import joined
+from ..core.i18n.sentence import join_sentences
 from ..core.i18n.translate import gettext as _
 from ..core.settings import model
 from ..core.settings.json_form import (
     SettingsJson,
 )
-from ..core.web.access import needs
-from ..core.web.page import PageResponse, http_status, page, ports, require_valid_form, send, show_message
+from ..core.web.access import requires_permission
+from ..core.web.page import PageResponse, get_http_status, page, ports, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
 from .api import GetSettings, SaveResult
@@ -73,7 +73,7 @@ class EntryPage(ABC, Generic[Form]):
 
     @classmethod
     def _build_view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
-        @needs("view" if action == "index" else "administer")
+        @requires_permission("view" if action == "index" else "administer")
         def view(**arguments: str) -> PageResponse:
             current = get_if_formed(send(GetSettings()))
             if current is None:
@@ -90,7 +90,7 @@ class EntryPage(ABC, Generic[Form]):
             kind: submitted if submitted and submitted.kind == kind else form_class(**self.build_form_arguments())
             for kind, form_class in self.forms.items()
         }
-        return self._render(self.endpoint, **{**self.list_context(forms, submitted), **context}), code
+        return self._render(self.endpoint, **{**self.build_list_context(forms, submitted), **context}), code
 
     def add(self, kind: str = "") -> PageResponse:
         form = self.forms[kind]()
@@ -99,7 +99,7 @@ class EntryPage(ABC, Generic[Form]):
     def edit(self, name: str, kind: str = "") -> PageResponse:
         kind, data = self.find(name, kind)
         return self._render(
-            self.edit_template, **self.edit_context(self.forms[kind](**self.build_form_arguments(**data)), name)
+            self.edit_template, **self.build_edit_context(self.forms[kind](**self.build_form_arguments(**data)), name)
         )
 
     def change(self, name: str, kind: str = "") -> PageResponse:
@@ -107,16 +107,16 @@ class EntryPage(ABC, Generic[Form]):
         form = self.forms[kind]()
         form.entry = name
         if code := self._save(form):
-            return self._render(self.edit_template, **self.edit_context(form, name)), code
+            return self._render(self.edit_template, **self.build_edit_context(form, name)), code
         return self.redirect_to_list()
 
     @abstractmethod
     def remove(self, name: str) -> PageResponse: ...
 
     @abstractmethod
-    def list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
+    def build_list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
 
-    def edit_context(self, form: Form, name: str) -> dict[str, object]:
+    def build_edit_context(self, form: Form, name: str) -> dict[str, object]:
         return {"form": form, "name": name}
 
     @abstractmethod
@@ -179,10 +179,10 @@ class EntryPage(ABC, Generic[Form]):
             return 422
         except ClusterError as error:
             form.attach([Finding(error.code, error.message, error.remedy)])
-            return http_status(error)
+            return get_http_status(error)
         for warnings in form.findings.values():
             for warning in warnings:
-                show_message(_(joined([warning.text, warning.remedy])), "warn")
+                show_message(_(join_sentences([warning.text, warning.remedy])), "warn")
         review.flash_save_result(result, len(wanted["nodes"]) > 1)
         return None
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from ..core.i18n.translate import gettext as _
-from ..core.settings.addressing import address_fault
+from ..core.settings.addressing import find_address_fault
 from ..core.settings.json_form import (
     ConnectionJson,
     LinkEndJson,
@@ -32,7 +32,7 @@ def validate_host_addresses(parsed: parsing.ParsedAddress) -> list[Interface]:
     """Return the parsed addresses. Each must be a valid host address."""
     addresses = parsed.addresses()
     for host in addresses:
-        if fault := address_fault(host):
+        if fault := find_address_fault(host):
             raise ValueError(_("The address %(address)s %(fault)s.", address=host.ip, fault=fault))
     return addresses
 
@@ -57,7 +57,7 @@ def parse_interface(text: str, port: str = "") -> Interface:
     return require_prefix_length(_parse_on_port(port, text))
 
 
-def reference(text: str) -> Address:
+def parse_reference(text: str) -> Address:
     """Read an address without prefix length."""
     parsed = _parse_on_port("", text)
     if parsed.prefix is not None:
@@ -87,7 +87,7 @@ def parse_address_list(text: str, read: Callable[[str], object], max_count: int)
     too_many_error = ValueError(_("At most %(n)s addresses.", n=max_count))
     if len(text.strip()) > max_count * parsing.MAX_ADDRESS_LENGTH:
         raise too_many_error
-    rest = parsing.tidy(text).lstrip(" ,;")
+    rest = parsing.normalise_text(text).lstrip(" ,;")
     addresses: list[str] = []
     while rest:
         if len(addresses) == max_count:
@@ -103,7 +103,7 @@ def parse_address_list(text: str, read: Callable[[str], object], max_count: int)
 
 def parse_references(text: str) -> list[str]:
     """Read the addresses that a healthy gateway can reach."""
-    return parse_address_list(text, reference, MAX_REFERENCES)
+    return parse_address_list(text, parse_reference, MAX_REFERENCES)
 
 
 def parse_link_end(text: str) -> LinkEndJson:
@@ -114,10 +114,10 @@ def parse_link_end(text: str) -> LinkEndJson:
     return {"port": parsed.port, "address": str(require_prefix_length(parsed))}
 
 
-def virtual_ip(text: str) -> VirtualIPJson:
+def parse_virtual_ip(text: str) -> VirtualIPJson:
     """Read a virtual IP, such as ``10.0.0.100/24@lan0``, with ``,off-subnet`` and ``,virtual-mac`` if wanted."""
     where, *options = text.split(",")
-    flags = {parsing.tidy(option).lower() for option in options}
+    flags = {parsing.normalise_text(option).lower() for option in options}
     if unknown := flags - {"off-subnet", "virtual-mac"}:
         raise ValueError(
             _("There is no option %(name)s. The options are off-subnet and virtual-mac.", name=min(unknown))
@@ -125,9 +125,9 @@ def virtual_ip(text: str) -> VirtualIPJson:
     return {**parse_link_end(where), "off_subnet": "off-subnet" in flags, "virtual_mac": "virtual-mac" in flags}
 
 
-def peer(text: str) -> str:
+def parse_peer_address(text: str) -> str:
     """Read the address of the peer's web app, with an optional TCP port."""
-    text = parsing.tidy(text)
+    text = parsing.normalise_text(text)
     if len(text) > MAX_PEER_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address."))
     if text.startswith("["):
@@ -138,7 +138,7 @@ def peer(text: str) -> str:
     else:
         host = text
         port = ""
-    address = reference(host)
+    address = parse_reference(host)
     if not port and not text.endswith(":"):
         return f"[{address}]" if address.version == 6 else str(address)
     if not (port.isascii() and port.isdigit() and 1 <= int(port[:6]) <= 65535):

@@ -24,7 +24,7 @@ def format_port_label(port: PortJson) -> str:
 def check_stale_wait(text: str) -> None:
     """Accept any waiting time within bounds, not only the listed choices: the command line may have set another."""
     low, _default, high = settings.STALE_WAIT_S
-    value = parsing.stale_wait(text)
+    value = parsing.parse_stale_wait(text)
     if value is not None and not low <= value <= high:
         raise ValueError(_("Enter a whole number from %(low)s to %(high)s.", low=low, high=high))
 
@@ -59,7 +59,7 @@ class TimeField(IntegerField):
             self.data = parsing.parse_time(valuelist[0], self.unit)
 
 
-def number(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
+def build_number_field(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
     low, default, high = bounds
     options = {"default": default, "validators": [InRange(low, high)]}
     return TimeField(unit, **options) if unit else IntegerField(**options)

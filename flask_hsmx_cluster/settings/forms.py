@@ -21,11 +21,11 @@ from ..core.settings.json_form import (
     SettingsJson,
     VirtualIPJson,
 )
-from ..core.web.form_fields import ChoiceField, Ports, clean, parsed_by, trimmed
+from ..core.web.form_fields import ChoiceField, Ports, clean, make_parser_validator, make_trim_filter
 from ..core.web.forms import ClusterForm
 from . import fields, parsing
 from . import interface_edit as interfaces_edit
-from .form_fields import PortField, check_stale_wait, number
+from .form_fields import PortField, build_number_field, check_stale_wait
 
 LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
 _NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
@@ -37,7 +37,9 @@ class EndForm(Form):
     """A port and an address on that port. Both fields must be filled in, or neither."""
 
     port = PortField()
-    address = StringField(filters=[clean], validators=[Optional(), parsed_by(fields.parse_interface, "port")])
+    address = StringField(
+        filters=[clean], validators=[Optional(), make_parser_validator(fields.parse_interface, "port")]
+    )
 
     @property
     def is_filled(self) -> bool:
@@ -59,7 +61,7 @@ class EndForm(Form):
             self.address.errors = [message]
         return self.is_filled
 
-    def field_at(self, path: Sequence[str]) -> Field:
+    def find_field(self, path: Sequence[str]) -> Field:
         """Return the field that the rest of a finding's path names."""
         return self[path[0] if path and path[0] in self else "address"]
 
@@ -90,10 +92,12 @@ class InterfaceForm(Form):
 
     port = HiddenField(filters=[clean])
     mine = TextAreaField(
-        filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.parse_addresses)]
+        filters=[make_trim_filter(MAX_ADDRESSES_LENGTH)],
+        validators=[make_parser_validator(interfaces_edit.parse_addresses)],
     )
     other = TextAreaField(
-        filters=[trimmed(MAX_ADDRESSES_LENGTH)], validators=[parsed_by(interfaces_edit.parse_addresses)]
+        filters=[make_trim_filter(MAX_ADDRESSES_LENGTH)],
+        validators=[make_parser_validator(interfaces_edit.parse_addresses)],
     )
     apart = BooleanField()
 
@@ -131,14 +135,14 @@ class SettingsForm(RevisionForm):
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
     interfaces = _TolerantFieldList(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
-    heartbeat_ms = number(settings.HEARTBEAT_MS, "ms")
-    ping_pongs = number(settings.PING_PONGS)
-    lease_s = number(settings.LEASE_S, "s")
-    boot_hold_s = number(settings.BOOT_HOLD_S, "s")
-    announce_refresh_s = number(settings.ANNOUNCE_REFRESH_S, "s")
+    heartbeat_ms = build_number_field(settings.HEARTBEAT_MS, "ms")
+    ping_pongs = build_number_field(settings.PING_PONGS)
+    lease_s = build_number_field(settings.LEASE_S, "s")
+    boot_hold_s = build_number_field(settings.BOOT_HOLD_S, "s")
+    announce_refresh_s = build_number_field(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(
         default=str(settings.STALE_WAIT_S[1]),
-        validators=[parsed_by(check_stale_wait)],
+        validators=[make_parser_validator(check_stale_wait)],
         choices=[
             ("0", Sentence("none: serve at once")),
             ("60", "1 min"),
@@ -149,8 +153,8 @@ class SettingsForm(RevisionForm):
         ],
     )
     preferred = ChoiceField(choices=[("", Sentence("none"))])
-    preferred_delay_min = number(settings.PREFERRED_DELAY_MIN, "min")
-    references = TextAreaField(validators=[parsed_by(fields.parse_references)])
+    preferred_delay_min = build_number_field(settings.PREFERRED_DELAY_MIN, "min")
+    references = TextAreaField(validators=[make_parser_validator(fields.parse_references)])
 
     #: The node ids of this gateway and its peer; empty if absent.
     own_id = ""
@@ -241,7 +245,7 @@ class SettingsForm(RevisionForm):
             "lease_s": self.lease_s.data,
             "boot_hold_s": self.boot_hold_s.data,
             "announce_refresh_s": self.announce_refresh_s.data,
-            "stale_wait_s": parsing.stale_wait(self.stale_wait.data),
+            "stale_wait_s": parsing.parse_stale_wait(self.stale_wait.data),
             "references": fields.parse_references(self.references.data or ""),
         }
         if self.preferred.data:
@@ -266,12 +270,12 @@ class SettingsForm(RevisionForm):
 
     def _field(self, path: list[str]) -> Field | None:
         match path:
-            case ["virtual_ips", number, *rest] if number in ("0", "1"):
+            case ["virtual_ips", index, *rest] if index in ("0", "1"):
                 filled = [*self._list_filled_virtual_ips(), self.vip0, self.vip1]
-                return filled[int(number)].form.field_at(rest)
+                return filled[int(index)].form.find_field(rest)
             case ["links", kind, *rest] if kind in LINK_KINDS:
                 column = "mine" if not rest or rest[0] in ("", "self", self.own_id) else "other"
-                return self[kind][column].form.field_at(rest[1:])
+                return self[kind][column].form.find_field(rest[1:])
             case ["interfaces", *port, node]:  # a port's name may contain dots
                 for row in self.interfaces:
                     if row.form.port.data == ".".join(port):

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ..core.health.ports import PortJson
-from ..core.i18n.sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext
 from ..core.settings import interfaces
@@ -234,7 +234,7 @@ def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence
 def _describe_peer_only(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
-    safe_name = printable_only(name[:MAX_NAME_LENGTH], "\N{REPLACEMENT CHARACTER}")
+    safe_name = replace_unprintable(name[:MAX_NAME_LENGTH], "\N{REPLACEMENT CHARACTER}")
     return _(
         "“%(name)s” on the other gateway is not a valid interface name.",
         name=safe_name + ("…" if len(name) > MAX_NAME_LENGTH else ""),

@@ -8,7 +8,7 @@ from ..core.agent_config import AgentConfig
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import Status
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
@@ -21,7 +21,7 @@ from ..core.settings.revisions import Revision, conflict_is_mine
 from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
 from . import api, differences
-from .credentials import without_passwords
+from .credentials import strip_passwords
 from .sections import notify as notify_rules
 from .sync import SettingsSync, complete_settings
 from .trial import Trials
@@ -57,7 +57,7 @@ class SettingsManager(Manager):
                     "The two gateways have different settings: the latest do not fit one of them. %(why)s",
                     why=unfit.message,
                 ),
-                joined([unfit.remedy, Sentence("Or change the settings."), RETRIED]),
+                join_sentences([unfit.remedy, Sentence("Or change the settings."), RETRIED]),
             )
         if revision_state is not None and revision_state.conflict is not None:
             yield Alarm(
@@ -67,7 +67,9 @@ class SettingsManager(Manager):
                 Sentence("Compare the two versions of the settings and choose one, or run `flask cluster settings`."),
             )
         if undelivered is not None:
-            yield Alarm("settings_undelivered", "critical", undelivered.message, joined([undelivered.remedy, RETRIED]))
+            yield Alarm(
+                "settings_undelivered", "critical", undelivered.message, join_sentences([undelivered.remedy, RETRIED])
+            )
 
     def proofs(self) -> Iterator[Proof]:
         if self._sync.unfit or self._sync.undelivered:
@@ -104,7 +106,7 @@ class SettingsManager(Manager):
         return {
             "formed": revision_state is not None,
             "node_id": self._cluster.node_id,
-            "settings": without_passwords(to_dict(applied.settings)) if applied else None,
+            "settings": strip_passwords(to_dict(applied.settings)) if applied else None,
             "revision": applied.number if applied else 0,
             "author": applied.author_name if applied else "",
             "changed_at": applied.changed_at if applied else "",
@@ -117,7 +119,7 @@ class SettingsManager(Manager):
                 "revision": revision_state.conflict.number,
                 "author": revision_state.conflict.author_name,
                 "changed_at": revision_state.conflict.changed_at,
-                "settings": without_passwords(to_dict(revision_state.conflict.settings)),
+                "settings": strip_passwords(to_dict(revision_state.conflict.settings)),
                 "mine": conflict_is_mine(revision_state, self._cluster.node_id),
             },
         }
@@ -140,7 +142,7 @@ class SettingsManager(Manager):
         settings = from_dict(
             complete_settings(request.settings, current, self._cluster.node_id, self._config.node_name)
         )
-        if typos := notify_rules.check_new(settings, current):
+        if typos := notify_rules.check_new_addresses(settings, current):
             raise ChecksFailed(typos)
         return self._save(settings, request.base_revision, request)
 
@@ -160,7 +162,7 @@ class SettingsManager(Manager):
             "dry_run": True,
             "differences": summary["differences"],
             "more_differences": summary["more_differences"],
-            "moves": differences.moves(before, after),
+            "moves": differences.find_address_moves(before, after),
             "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
         }
 
@@ -217,7 +219,7 @@ class SettingsManager(Manager):
 
     def _read_stored_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()
-        return self._store.revisions.kept_revisions((revision_state.applied.digest, *revision_state.lineage))
+        return self._store.revisions.list_stored_revisions((revision_state.applied.digest, *revision_state.lineage))
 
 
 def _describe_restore_obstacle(wanted: Revision, present: Revision) -> str:

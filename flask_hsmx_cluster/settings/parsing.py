@@ -84,7 +84,7 @@ def strip_invisible(text: str) -> str:
     return _INVISIBLE.sub("", text)
 
 
-def tidy(text: str) -> str:
+def normalise_text(text: str) -> str:
     """Normalise a text: one line, single spaces, NFC, no invisible characters."""
     return " ".join(unicodedata.normalize("NFC", strip_invisible(text)).split())
 
@@ -118,7 +118,7 @@ def parse_address(text: str) -> ParsedAddress:
     """Read a text that is an address or a range, and nothing else."""
     if len(text.strip()) > MAX_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
-    parsed, rest = parse_leading_address(tidy(text))
+    parsed, rest = parse_leading_address(normalise_text(text))
     if rest:
         raise ValueError(
             _(
@@ -152,7 +152,7 @@ def find_address(text: str) -> str:
 
 def resolve_port_name(text: str, known: Collection[str] = ()) -> str:
     """Return a port's name as the gateway spells it. Linux names are case-sensitive, so an exact match wins."""
-    name = tidy(text).lstrip("@ ")
+    name = normalise_text(text).lstrip("@ ")
     if name in known:
         return name
     alike = [other for other in known if other.lower() == name.lower()]
@@ -242,7 +242,7 @@ def parse_time(text: str, unit: str) -> int:
     """
     if len(text.strip()) > MAX_TIME_LENGTH:
         raise ValueError(_("At most %(n)s characters.", n=MAX_TIME_LENGTH))
-    text = tidy(text).lower()
+    text = normalise_text(text).lower()
     with suppress(ValueError):
         return int(text)
     if not unit:
@@ -267,13 +267,13 @@ def parse_time(text: str, unit: str) -> int:
     return int(value)
 
 
-def stale_wait(text: str) -> int | None:
+def parse_stale_wait(text: str) -> int | None:
     """Parse how long a gateway with stale data waits, in seconds. ``never`` (None) means until an operator acts.
 
     :raises ValueError: with a message for the user.
     """
-    if tidy(text).lower() == "never":
+    if normalise_text(text).lower() == "never":
         return None
-    if not tidy(text)[:1].isdigit():
+    if not normalise_text(text)[:1].isdigit():
         raise ValueError(_("Enter a number of seconds, or never."))
     return parse_time(text, "s")

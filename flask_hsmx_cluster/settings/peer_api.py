@@ -11,7 +11,7 @@ from ..core.settings.json_form import OfferJson, RevisionJson, read_object
 #: Timeout of a settings change on the peer, s. The peer spends most of it building network frames.
 CHANGE_TIMEOUT_S = 12.0
 
-UserName = Annotated[str, user.cleaned]
+UserName = Annotated[str, user.sanitise_name]
 
 
 class Acknowledgement(TypedDict, total=False):

@@ -14,40 +14,40 @@ from . import differences, rest_input
 from .api import GetSettings, ResolveConflict, RestoreRevision, RevertSettings, SaveSettings
 
 
-@rest.normalises("settings")
+@rest.register_normaliser("settings")
 def normalise_settings(settings: object) -> object:
     rest_input.normalise_settings(settings, lambda: {port["name"] for port in send(ListPorts())["ports"]})
     return settings
 
 
-@rest.normalises("ends")
+@rest.register_normaliser("ends")
 def normalise_ends(ends: object) -> object:
     rest_input.normalise_ends(ends)
     return ends
 
 
 for _argument in ("duration_s", "within_s", "confirm_within_s"):
-    rest.normalises(_argument)(partial(rest_input.normalise_duration, _argument))
+    rest.register_normaliser(_argument)(partial(rest_input.normalise_duration, _argument))
 
 
-@rest.validates("settings")
+@rest.register_validator("settings")
 def validate_settings(settings: object) -> list[str]:
-    ignored_keys = rest_input.drop_own_keys(settings, model.Settings, "settings")
+    ignored_keys = rest_input.drop_custom_keys(settings, model.Settings, "settings")
     model.from_dict(settings)
     return ignored_keys
 
 
-@rest.validates("ends")
+@rest.register_validator("ends")
 def validate_ends(ends: object) -> list[str]:
-    return rest_input.drop_own_keys(ends, Mapping[str, model.LinkEnd], "ends")
+    return rest_input.drop_custom_keys(ends, Mapping[str, model.LinkEnd], "ends")
 
 
-@rest.may_disconnect(SaveSettings)
+@rest.register_disconnect_check(SaveSettings)
 def would_save_disconnect(request: SaveSettings, addresses: Collection[str]) -> bool:
     return _would_remove_address(request, addresses)
 
 
-@rest.may_disconnect(RestoreRevision)
+@rest.register_disconnect_check(RestoreRevision)
 def would_restore_disconnect(request: RestoreRevision, addresses: Collection[str]) -> bool:
     return _would_remove_address(request, addresses)
 
@@ -62,7 +62,7 @@ def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Co
     return any(address in preview.get("moves", ()) for address in addresses)
 
 
-@rest.may_disconnect(RevertSettings)
+@rest.register_disconnect_check(RevertSettings)
 def would_revert_disconnect(request: RevertSettings, addresses: Collection[str]) -> bool:
     cluster = send(GetStatus())["cluster"]
     trial = cluster.get("unconfirmed") if cluster else None
@@ -71,11 +71,14 @@ def would_revert_disconnect(request: RevertSettings, addresses: Collection[str])
     return any(address in trial["moves_back"] for address in addresses)
 
 
-@rest.may_disconnect(ResolveConflict)
+@rest.register_disconnect_check(ResolveConflict)
 def would_resolve_disconnect(request: ResolveConflict, addresses: Collection[str]) -> bool:
     current = send(GetSettings())
     if current["conflict"] is None or current["settings"] is None:
         return False
     mine, theirs = differences.get_conflict_revisions(current)
     kept = mine if request.keep == "mine" else theirs
-    return any(address in differences.moves(current["settings"], kept["settings"], address) for address in addresses)
+    return any(
+        address in differences.find_address_moves(current["settings"], kept["settings"], address)
+        for address in addresses
+    )

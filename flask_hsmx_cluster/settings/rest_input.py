@@ -26,9 +26,9 @@ from . import fields, parsing
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
     "interfaces.*.addresses.*.*": (ip_interface, fields.parse_interface),
     "routes.*.destination": (ip_network, fields.parse_network),
-    "routes.*.via": (ip_address, fields.reference),
-    "networks.*.dns": (ip_address, fields.reference),
-    "advanced.references.*": (ip_address, fields.reference),
+    "routes.*.via": (ip_address, fields.parse_reference),
+    "networks.*.dns": (ip_address, fields.parse_reference),
+    "advanced.references.*": (ip_address, fields.parse_reference),
 }
 #: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
 _SHARED_PORT_ENTRIES = ("virtual_ips.*", "networks.*", "aliases.*", "routes.*")
@@ -65,7 +65,7 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
     for holder, key, path in _find_strings(settings, "advanced.*"):
         with _report_errors_for_field(path):
             if key == "stale_wait_s":
-                holder[key] = parsing.stale_wait(holder[key])
+                holder[key] = parsing.parse_stale_wait(holder[key])
             elif key in parsing.UNITS:
                 holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
 
@@ -149,7 +149,7 @@ def _find_strings(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[An
                 yield holder, key, f"{prefix}{key}"
 
 
-def drop_own_keys(data: object, kind: Any, name: str) -> list[str]:
+def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
     """Remove the custom keys that a client has added, at any depth, and return their paths. Values are not checked.
 
     :param kind: the data's type, such as ``Settings``.

@@ -140,7 +140,7 @@ def preview_changes(current: FormedSettings, wanted: SettingsJson) -> Changes:
     """Return what saving the settings would change."""
     after = to_dict(from_dict(wanted))
     before = differences.add_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
-    moves = build_address_changes(differences.moves(before, after, first=_get_requested_address()))
+    moves = build_address_changes(differences.find_address_moves(before, after, first=_get_requested_address()))
     within_s = CONFIRM_TIMEOUT_S if _needs_trial(current, wanted) else None
     return {**differences.summarise_differences(before, after), "moves": moves, "within_s": within_s}
 

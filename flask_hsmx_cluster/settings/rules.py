@@ -13,8 +13,8 @@ from ..core.settings.addressing import (
     LINK_NAMES,
     PORT_NAME,
     UNKNOWN_GATEWAY_REMEDY,
-    address_fault,
     build_address_finding,
+    find_address_fault,
     networks_overlap,
 )
 from ..core.settings.model import (
@@ -131,7 +131,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
         text = Sentence("There are more than %(limit)s virtual IPs.", limit=MAX_VIRTUAL_IPS)
         yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
-        if fault := address_fault(vip.address):
+        if fault := find_address_fault(vip.address):
             yield build_address_finding(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
             yield _build_no_port_finding(f"virtual_ips.{at}.port")
@@ -236,7 +236,7 @@ def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     where = f"links.{link.kind}.{node_id}"
     if not PORT_NAME.fullmatch(end.port):
         yield _build_no_port_finding(f"{where}.port")
-    if fault := address_fault(end.address):
+    if fault := find_address_fault(end.address):
         yield build_address_finding(end.address, fault, f"{where}.address")
 
 
@@ -296,7 +296,7 @@ def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> 
     where = f"ends.{kind}"
     if not PORT_NAME.fullmatch(end.port):
         return [_build_no_port_finding(f"{where}.port")]
-    if fault := address_fault(end.address):
+    if fault := find_address_fault(end.address):
         return [build_address_finding(end.address, fault, f"{where}.address")]
     return list(_check_end_port({port["name"]: port for port in ports}, name, end, where))
 
@@ -359,7 +359,7 @@ def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Find
         for port in ports.values():
             own.update(address.ip for address in parse_own_addresses(port))
     for at, vip in enumerate(settings.virtual_ips):
-        if address_fault(vip.address):
+        if find_address_fault(vip.address):
             continue
         if vip.address.ip in own:
             yield Finding(
@@ -436,7 +436,7 @@ def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding
     ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
-        if fault := address_fault(ip_interface(address)):
+        if fault := find_address_fault(ip_interface(address)):
             yield Finding(
                 "address",
                 Sentence("The reference address %(address)s %(fault)s.", address=address, fault=fault),
@@ -488,6 +488,6 @@ def _check_on_link(settings: Settings, known: KnownPorts, address: Address, wher
             )
 
 
-def missing(settings: Settings) -> list[Finding]:
+def check_missing_passwords(settings: Settings) -> list[Finding]:
     """Return a finding for each missing password. Only the agent can check this: it knows the stored passwords."""
     return pppoe_rules.check_passwords(settings) + notify_rules.check_passwords(settings)

@@ -17,7 +17,7 @@ from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.cluster import Cluster
-from ..core.node.peer import PeerRPC, UnreadableReply, routes_between
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
 from ..core.rpc import user
 from ..core.rpc.dispatch import handles
 from ..core.rpc.http_client import PeerRoute
@@ -30,7 +30,7 @@ from ..core.store.revision_log import Origin
 from ..core.store.store import NodeStore, PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
 from . import address_conflicts, api, checks, rules
-from .credentials import with_stored_credentials
+from .credentials import restore_stored_credentials
 from .differences import add_replaced_addresses
 from .peer_api import (
     AbortRevision,
@@ -181,7 +181,7 @@ class SettingsSync:
     ) -> Revision:
         cluster = self._cluster
         name = self._config.node_name
-        return revisions.draft(
+        return revisions.draft_revision(
             revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
         )
 
@@ -205,7 +205,7 @@ class SettingsSync:
             request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
             with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
                 ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
-        findings = rules.check(settings, ports) + rules.missing(settings)
+        findings = rules.check(settings, ports) + rules.check_missing_passwords(settings)
         if probe and not any(finding.blocking for finding in findings):
             findings += self._probe_changes(
                 settings, present, ports, peer_info if peer and peer.node_id in ports else None
@@ -234,8 +234,8 @@ class SettingsSync:
         node_id = self._cluster.node_id
         yield from address_conflicts.check_new_ports(settings, present, ports)
         if peer is not None:
-            former = routes_between(present, node_id, peer.node_id)
-            routes = routes_between(settings, node_id, peer.node_id)
+            former = list_peer_routes(present, node_id, peer.node_id)
+            routes = list_peer_routes(settings, node_id, peer.node_id)
             configured = {
                 str(address.ip)
                 for node_ports in ports.values()
@@ -318,7 +318,7 @@ class SettingsSync:
             return False
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            self._store.save_revision_state(revisions.confirmed(revision_state, digest))
+            self._store.save_revision_state(revisions.record_peer_revision(revision_state, digest))
         return True
 
     def _abort(self, digest: str) -> None:
@@ -365,7 +365,7 @@ class SettingsSync:
         digest = request.digest
         with cluster.state_lock:
             revision_state = cluster.require_revision_state()
-            applied = revisions.confirmed(revisions.apply(revision_state, digest), digest)
+            applied = revisions.record_peer_revision(revisions.apply(revision_state, digest), digest)
             if applied.applied is revision_state.applied:
                 self._store.save_revision_state(applied)
                 return {"applied": True}
@@ -482,7 +482,7 @@ class SettingsSync:
         revision_state = self._cluster.require_revision_state()
         origin = self._store.revisions.origin(revision_state.applied.digest)
         return {
-            "offer": revisions.offer(revision_state).to_dict(),
+            "offer": revisions.build_offer(revision_state).to_dict(),
             "role": self._cluster.role(),
             "origin": {"user": origin.user, "automatic": origin.automatic},
         }
@@ -508,7 +508,7 @@ class SettingsSync:
         with suppress(ClusterError):  # a full disk must not fail the sync; the next sync resends the origin
             self._store.revisions.note_origin(peer_offer.applied.digest, origin)
         if merged.applied != revision_state.applied:
-            with user.acting(origin.user):
+            with user.act_as(origin.user):
                 self._record_arrival(merged.applied)
         if merged.conflict is not None and revision_state.conflict is None:
             self._record_conflict(merged)
@@ -594,7 +594,7 @@ def complete_settings(
     :raises ChecksFailed: they are malformed.
     """
     own = {"": node_id, "self": node_id, former_id: node_id}
-    settings = with_stored_credentials(copy.deepcopy(data), present)
+    settings = restore_stored_credentials(copy.deepcopy(data), present)
     try:
         settings["cluster_id"] = settings.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
         for node in settings["nodes"]:

@@ -26,7 +26,7 @@ from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import Moment, boot_time_s
 from ..core.node.cluster import Cluster
-from ..core.node.manager import DORMANT_S, Manager
+from ..core.node.manager import DORMANT_INTERVAL_S, Manager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc import user
@@ -151,7 +151,9 @@ class Trials(Manager):
 
     def periodic_jobs(self) -> Periodic:
         # A failed attempt may have moved the addresses back and forth, so it is not repeated every second.
-        return {JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_S, self._run_job)}
+        return {
+            JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_INTERVAL_S, self._run_job)
+        }
 
     def alarms(self) -> Iterator[Alarm]:
         if (failure := self._failure) and self._get_unconfirmed_trial():
@@ -190,7 +192,9 @@ class Trials(Manager):
         The result is cached, because every status poll needs it.
         """
         if self._cached_moves[0] != trial.digest:
-            moves = differences.moves(to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings))
+            moves = differences.find_address_moves(
+                to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings)
+            )
             self._cached_moves = trial.digest, moves
         return self._cached_moves[1]
 
@@ -292,7 +296,7 @@ class Trials(Manager):
 
     def _start_trial(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
-        way_back = revisions.draft(
+        way_back = revisions.draft_revision(
             RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
         self._sync_with_peer(self._merge_trial(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
@@ -311,7 +315,7 @@ class Trials(Manager):
                 self._save_state(state)
                 self._wake(JOB)
         if confirms:
-            with user.acting(trial.confirmed_by):
+            with user.act_as(trial.confirmed_by):
                 self._store.record(
                     "settings_confirmed", "info", Sentence("Settings revision %(n)s was confirmed.", n=trial.number)
                 )
@@ -360,7 +364,7 @@ class Trials(Manager):
         revision_state = self._cluster.require_revision_state()
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
-        trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
+        trial = replace(trial, user=user.sanitise_name(trial.user), confirmed_by=user.sanitise_name(trial.confirmed_by))
         self._peer_trial = trial = self._merge_trial(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 

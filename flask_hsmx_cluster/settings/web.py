@@ -18,15 +18,15 @@ from ..core.settings.json_form import (
 )
 from ..core.web import forms
 from ..core.web import page as web_page
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
 from ..core.web.masks import add_mask
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
-from ..core.web.page import PageResponse, http_status, page, require_valid_form, send, show_message
+from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, differences, interface_section, review, rules
 from .client import FormedSettings, get_if_formed, get_peer_id, require_formed
-from .credentials import without_tokens
+from .credentials import mask_webhook_tokens
 from .forms import RevisionForm, SettingsForm, build_form_data, match_ports
 
 
@@ -61,7 +61,7 @@ def register(blueprint: Blueprint) -> None:
         )
     )
     add_menu_entry(MenuEntry(SETTINGS_MENU, 60, Sentence("Revisions"), "revisions"))
-    add_mask(api.GetSettings, without_tokens)
+    add_mask(api.GetSettings, mask_webhook_tokens)
 
 
 def is_settings_tab() -> bool:
@@ -74,7 +74,7 @@ def _is_settings_or_conflict_page() -> bool:
     return is_settings_tab() or request.endpoint == f"{request.blueprint}.conflict_page"
 
 
-@needs("view")
+@requires_permission("view")
 def index() -> PageResponse:
     """Show the state of the cluster, and its settings."""
     status = send(GetStatus())
@@ -87,7 +87,7 @@ def index() -> PageResponse:
     return _render_settings_page(form, status, current, compare="read_back" in request.args)
 
 
-@needs("administer")
+@requires_permission("administer")
 def save() -> PageResponse:
     """Save the settings, or do what another button of the form says."""
     current = get_if_formed(send(api.GetSettings()))
@@ -137,7 +137,7 @@ def save() -> PageResponse:
         if form.attach(rules.check(settings.from_dict(wanted), {current["node_id"]: ports})):
             return _render_settings_page(form, status, current, code=422)
         if action == "check":
-            return _render_settings_page(form, status, current, checklist=preflight(form, wanted))
+            return _render_settings_page(form, status, current, checklist=run_preflight(form, wanted))
         result = review.propose(current, wanted, url_for(".index", tab="settings"), editable=True)
     except ChecksFailed as error:
         form.attach(error.findings)
@@ -146,7 +146,7 @@ def save() -> PageResponse:
         raise
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
-        return _render_settings_page(form, status, current, code=http_status(error))
+        return _render_settings_page(form, status, current, code=get_http_status(error))
     review.flash_save_result(result, bool(form.peer_id))
     if wanted.get("interfaces") != current["settings"].get("interfaces"):  # show the addresses as the kernels have them
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
@@ -219,7 +219,7 @@ def _build_unmatched_port_finding(name: str) -> Finding:
     )
 
 
-@needs("view")
+@requires_permission("view")
 def peer_ports() -> PageResponse:
     """Return the other gateway's ports, matched by name with this gateway's.
 
@@ -240,7 +240,7 @@ def peer_ports() -> PageResponse:
     )
 
 
-@needs("view")
+@requires_permission("view")
 def conflict_page() -> PageResponse:
     """Show two revisions side by side."""
     current = send(api.GetSettings())
@@ -251,7 +251,7 @@ def conflict_page() -> PageResponse:
     return page("conflict", mine=mine, theirs=theirs, lines=lines, form=ConflictForm(formdata=None))
 
 
-@needs("administer")
+@requires_permission("administer")
 def resolve_conflict() -> PageResponse:
     """Resolve a conflict by keeping one of the two revisions."""
     form = ConflictForm()
@@ -261,7 +261,7 @@ def resolve_conflict() -> PageResponse:
     return redirect(url_for(".index"), 303)
 
 
-@needs("view")
+@requires_permission("view")
 def revisions() -> PageResponse:
     """List the revisions, each with its changes."""
     status = send(GetStatus())
@@ -272,7 +272,7 @@ def revisions() -> PageResponse:
     return page("revisions", status=status, **send(query))
 
 
-@needs("administer")
+@requires_permission("administer")
 def restore_page(number: int) -> PageResponse:
     """Show what going back to a revision would change."""
     dry_run = send(api.RestoreRevision(revision=number, dry_run=True))
@@ -291,7 +291,7 @@ def restore_page(number: int) -> PageResponse:
     )
 
 
-@needs("administer")
+@requires_permission("administer")
 def restore_revision(number: int) -> PageResponse:
     """Save a former revision as a new one; on trial, if that can lock somebody out."""
     require_valid_form(RevisionForm())
@@ -308,13 +308,13 @@ def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
     )  # an agent of version 0.2.0 does not say
 
 
-@needs("view")
+@requires_permission("view")
 def revision_trial() -> PageResponse:
     """Return whether settings wait for their confirmation; the banner polls this."""
     return jsonify(send(api.GetTrial()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def confirm_settings() -> PageResponse:
     """Confirm the settings on trial."""
     require_valid_form(forms.ActionForm())
@@ -333,7 +333,7 @@ def confirm_settings() -> PageResponse:
     return _redirect_back()
 
 
-@needs("administer")
+@requires_permission("administer")
 def revert_settings() -> PageResponse:
     """Undo the settings on trial now."""
     require_valid_form(forms.ActionForm())
@@ -357,7 +357,7 @@ def _redirect_back() -> PageResponse:
     return redirect(target.removesuffix("?") if ours else home, 303)
 
 
-def preflight(form: forms.ClusterForm, wanted: SettingsJson | None) -> list[api.CheckResult]:
+def run_preflight(form: forms.ClusterForm, wanted: SettingsJson | None) -> list[api.CheckResult]:
     """Ask the agent for its checks; attach its findings and return the checklist."""
     result = send(api.RunPreflight(settings=wanted))
     form.attach([Finding(**finding) for finding in result["findings"]])

@@ -34,7 +34,7 @@ class AppConfig(JsonConfig):
     def save(self, name: str) -> None:
         """Write a file that only the present user may read. The agent runs on if that fails."""
         state_dir = Path(self.agent.state_dir)
-        if read_saved(state_dir, name) == self:
+        if read_saved_config(state_dir, name) == self:
             return
         try:
             file_io.write(state_dir / name, self.to_json())
@@ -42,7 +42,7 @@ class AppConfig(JsonConfig):
             log.warning("%s cannot be written: %s. The next start needs the app.", state_dir / name, cause_of(error))
 
 
-def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
+def read_saved_config(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
     """Return a saved configuration; None if there is none that this user can read and trust.
 
     :param to_run: an agent will run its commands, so nobody but root and the present user may have written it.
@@ -65,9 +65,9 @@ def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -
     return config
 
 
-def take_next(state_dir: Path) -> AppConfig | None:
+def take_next_config(state_dir: Path) -> AppConfig | None:
     """Return the configuration that the previous agent left for this one. It is valid for one start only."""
-    config = read_saved(state_dir, NEXT)
+    config = read_saved_config(state_dir, NEXT)
     try:
         (state_dir / NEXT).unlink()
     except OSError:

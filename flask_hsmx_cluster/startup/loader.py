@@ -83,7 +83,7 @@ class Loader:
     @classmethod
     def fork(cls, load: Callable[[], Report]) -> Loader:
         """Fork a loader from ``flask cluster agent``, which saves a second start of Python."""
-        descriptor = file_io.memory_file("hsmx-cluster-report", inherited=True)
+        descriptor = file_io.create_memory_file("hsmx-cluster-report", inherited=True)
         if pid := os.fork():
             return cls(pid, descriptor)
         try:
@@ -98,7 +98,7 @@ class Loader:
 
         :raises OSError: it cannot be started.
         """
-        descriptor = file_io.memory_file("hsmx-cluster-report")
+        descriptor = file_io.create_memory_file("hsmx-cluster-report")
         inherited = descriptor + 1  # only a duplicate of the descriptor stays open across exec
         try:
             pid = os.posix_spawn(

@@ -6,23 +6,23 @@ import click
 
 from ..core.cli.base import (
     Command,
+    HelpSection,
     Output,
-    Section,
     command,
     echo,
     get_login_name,
     send,
     wants_json,
 )
-from ..core.cli.options import int_range, yes_option
+from ..core.cli.options import make_int_range, yes_option
 from ..core.decision.bounds import Site
 from ..core.health.text import describe_failover
 from ..core.i18n.formats import format_duration
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
-from ..core.rpc.request import arguments_of
+from ..core.rpc.request import get_arguments
 from ..errors import ClusterError, RequestRefused
 from ..settings.api import GetSettings
-from ..settings.cli_options import Time
+from ..settings.cli_options import DurationType
 from . import guarantees, nagios, text
 from .terminal import print_status
 
@@ -44,7 +44,7 @@ class _NagiosCommand(Command):
         super().report_error(ctx, error)
 
 
-@command(Section.STATE, order=10, cls=_NagiosCommand)
+@command(HelpSection.STATE, order=10, cls=_NagiosCommand)
 @click.option(
     "--check",
     "nagios_check",
@@ -62,7 +62,7 @@ def status(nagios_check: bool) -> Output:
 _force_option = click.option("--force", is_flag=True, help="Fail over although the cluster is not ready.")
 
 
-@command(Section.OPERATE, order=10)
+@command(HelpSection.OPERATE, order=10)
 @_force_option
 def failover(force: bool) -> Output:
     """Fail over to the passive gateway.
@@ -73,7 +73,7 @@ def failover(force: bool) -> Output:
     return Output(reply, describe_failover(reply))
 
 
-@command(Section.OPERATE, order=20)
+@command(HelpSection.OPERATE, order=20)
 @click.option("--by", default=get_login_name, help="Your name, for the event log.")
 @yes_option
 def take_over(by: str, yes: bool) -> Output:
@@ -91,14 +91,14 @@ def take_over(by: str, yes: bool) -> Output:
     return Output(send(TakeOver(by=by)), "This gateway is taking over the virtual IPs. See `flask cluster status`.")
 
 
-@command(Section.OPERATE, order=30)
+@command(HelpSection.OPERATE, order=30)
 @click.argument("switch", type=click.Choice(["on", "off"]))
 @click.option(
     "--duration-s",
-    type=Time("s", int_range(SetMaintenance, "duration_s")),
+    type=DurationType("s", make_int_range(SetMaintenance, "duration_s")),
     default=SetMaintenance.duration_s,
     show_default=True,
-    help="From {minimum} to {maximum} s.".format_map(arguments_of(SetMaintenance)["duration_s"].schema),
+    help="From {minimum} to {maximum} s.".format_map(get_arguments(SetMaintenance)["duration_s"].schema),
 )
 @_force_option
 def maintenance(switch: str, duration_s: int, force: bool) -> Output:
@@ -118,12 +118,12 @@ def maintenance(switch: str, duration_s: int, force: bool) -> Output:
     return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
 
 
-@command(Section.STATE, order=80)
+@command(HelpSection.STATE, order=80)
 def promise() -> Output:
     """Show the longest outage for each fault."""
     current = send(GetSettings())
     formed = current["formed"]
-    site = guarantees.site_of(send(GetStatus()), current["settings"] if formed else None)
+    site = guarantees.get_guarantee_parameters(send(GetStatus()), current["settings"] if formed else None)
     return Output(guarantees.guarantees_to_json(site, formed), lambda _reply: _print_guarantees(site, formed))
 
 

@@ -13,7 +13,7 @@ from ..core.health.status import Status
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
 from ..core.settings.json_form import SettingsJson
-from ..core.settings.model import Advanced, from_dict, timing_of
+from ..core.settings.model import Advanced, build_timing, from_dict
 from ..replication import api as replication_api
 from ..services import api as services_api
 from .api import GuaranteeJson, GuaranteesJson
@@ -54,16 +54,16 @@ class Guarantee:
         }
 
 
-def site_of(status: Status | None, settings: SettingsJson | None) -> Site:
+def get_guarantee_parameters(status: Status | None, settings: SettingsJson | None) -> Site:
     """Return the parameters from which the guarantees are computed: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
     if status is None:
-        return Site(timing_of(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
+        return Site(build_timing(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
     arbiter_use = ArbiterUse.NONE
     if (arbiter := arbiter_api.STATUS.of(status)) is not None:
         arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
     return Site(
-        timing_of(advanced),
+        build_timing(advanced),
         data=replication_api.STATUS.of(status) is not None,
         services=services_api.STATUS.of(status) is not None,
         arbiter=arbiter_use,

@@ -24,7 +24,7 @@ class Metric(NamedTuple):
     kind: str = "gauge"
 
 
-def metrics_text(status: Status) -> str:
+def render_metrics(status: Status) -> str:
     """Return the metrics of a status. Unknown values are left out."""
     lines: list[str] = []
     for metric in _collect_metrics(status):

@@ -24,7 +24,7 @@ class Level(IntEnum):
 def evaluate_status(status: Status) -> tuple[Level, str]:
     """Return the Nagios level and the message for a cluster status."""
     readiness = status["readiness"]
-    causes = alarms.root_causes(status["alarms"])
+    causes = alarms.select_root_causes(status["alarms"])
     problems = [alarm["text"] for alarm in causes]
     if not readiness["ready"]:
         problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..core.health.alarms import root_causes
+from ..core.health.alarms import select_root_causes
 from ..core.health.status import PeerStatus, Status
-from ..core.health.topics import topic_of
+from ..core.health.topics import find_topic
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
 
@@ -19,9 +19,9 @@ def next_step(status: Status) -> str:
     """Return the action or alarm topic that the operator should attend to next."""
     node = status["node"]
     peer = status["peer"]
-    causes = root_causes(status["alarms"])
-    topics = [topic_of(alarm["key"]) for alarm in causes]
-    critical = [topic_of(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
+    causes = select_root_causes(status["alarms"])
+    topics = [find_topic(alarm["key"]) for alarm in causes]
+    critical = [find_topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
     if status["cluster"] is None:
         return "create"
     if node["role"] == "standalone":
@@ -52,9 +52,9 @@ def _choose_step_without_peer(status: Status, peer: PeerStatus) -> str:
         return "events"
     if status["node"]["phase"] in ("holding", "waiting"):
         return "reconnect"  # the virtual IP still answers, or this gateway is cut off itself
-    for alarm in root_causes(status["alarms"]):
+    for alarm in select_root_causes(status["alarms"]):
         if alarm["severity"] == "critical" and alarm["key"] not in _CAUSED_BY_SILENCE:
-            return topic_of(alarm["key"])  # the unreachable peer may be the healthy gateway
+            return find_topic(alarm["key"])  # the unreachable peer may be the healthy gateway
     if (renewal := renewal_api.STATUS.of(status)) and renewal["kind"]:
         return "certificates"  # the renewal asks for a reboot
     if peer.get("maintenance"):

@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 from ..core.health.proofs import READY_TIMEOUT_S
 from ..core.health.status import Status
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
 from ..core.web import rest
@@ -19,12 +19,12 @@ from ..membership.rest import may_hand_over
 READY_POLL_INTERVAL_S = 0.25
 
 
-@rest.may_disconnect(FailOver)
+@rest.register_disconnect_check(FailOver)
 def failover_disconnects(request: FailOver, addresses: Collection[str]) -> bool:
     return _will_role_move(addresses, request.force)
 
 
-@rest.may_disconnect(SetMaintenance)
+@rest.register_disconnect_check(SetMaintenance)
 def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str]) -> bool:
     return request.on and _will_role_move(addresses, request.force)
 
@@ -44,7 +44,7 @@ def _require_ready(status: Status) -> None:
     while not status["readiness"]["ready"]:
         if boot_time_s() >= deadline:
             raise RequestRefused(
-                Sentence("A failover would not work now. %(why)s", why=joined(status["readiness"]["reasons"])),
+                Sentence("A failover would not work now. %(why)s", why=join_sentences(status["readiness"]["reasons"])),
                 Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk."),
             )
         time.sleep(READY_POLL_INTERVAL_S)

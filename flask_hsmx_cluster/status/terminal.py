@@ -49,7 +49,7 @@ def _print_advice(status: Status) -> None:
 
 def _print_alarms(raised: list[AlarmStatus]) -> None:
     """Print each root cause with its remedy, and below it the alarms that follow from it."""
-    raised = alarms.by_severity(raised)
+    raised = alarms.sort_by_severity(raised)
     roots = {alarm["key"] for alarm in raised if not alarm.get("cause")}
     if raised:
         click.echo()

@@ -9,13 +9,13 @@ import re
 import time
 from collections.abc import Callable, Iterator
 
-from ..core.health.alarms import root_causes
+from ..core.health.alarms import select_root_causes
 from ..core.health.status import ProofStatus, Status
 from ..core.health.text import (
     Kind,
-    active_gateway,
+    get_active_gateway,
+    get_peer_name,
     list_virtual_ips,
-    peer_name,
 )
 from ..core.health.topics import TOPICS
 from ..core.i18n.formats import (
@@ -57,7 +57,7 @@ def describe_headline(status: Status) -> str:
         return _("The cluster settings are not in force on this gateway")
     if peer is not None and node["role"] == peer["role"] == "active":
         return _("Both gateways are active (split-brain)")
-    if serving := active_gateway(status):
+    if serving := get_active_gateway(status):
         return _("%(name)s is active", name=serving["name"])
     if peer is None or peer["role"] != "unknown":
         return _("No gateway is active")
@@ -68,16 +68,16 @@ def describe_headline(status: Status) -> str:
 
 def rate_condition(status: Status) -> Kind:
     """Return the status indicator's colour. It is green only if one gateway serves and nothing needs attention."""
-    severities = {alarm["severity"] for alarm in root_causes(status["alarms"])}
+    severities = {alarm["severity"] for alarm in select_root_causes(status["alarms"])}
     is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
-    if not active_gateway(status) or is_split or "critical" in severities:
+    if not get_active_gateway(status) or is_split or "critical" in severities:
         return "bad"
     return "warn" if severities or not status["readiness"]["ready"] else "ok"
 
 
 def describe_active_since(status: Status, show_time: Callable[[float], str] = format_time) -> str:
     """Return since when and why the active gateway serves; empty if that is not known."""
-    serving = active_gateway(status)
+    serving = get_active_gateway(status)
     if serving is None or serving["since_s"] is None:
         return ""
     when = show_time(time.time() - serving["since_s"])
@@ -93,13 +93,13 @@ def list_details(status: Status) -> list[str]:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
     # The alarm "hold" has the phase as its text.
-    is_alarmed = any(alarm["key"] == "hold" for alarm in root_causes(status["alarms"]))
+    is_alarmed = any(alarm["key"] == "hold" for alarm in select_root_causes(status["alarms"]))
     phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
     return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
 
 
 def _describe_answering_addresses(status: Status) -> str:
-    if not (serving := active_gateway(status)):
+    if not (serving := get_active_gateway(status)):
         return ""
     answering = join_with_and(
         [strip_prefix_length(vip["address"]) for vip in status["virtual_ips"] if vip["reading"] != "refused"]
@@ -154,7 +154,7 @@ def list_obstacles(status: Status) -> list[str]:
 
 
 def _has_critical_alarm(status: Status) -> bool:
-    return any(alarm["severity"] == "critical" for alarm in root_causes(status["alarms"]))
+    return any(alarm["severity"] == "critical" for alarm in select_root_causes(status["alarms"]))
 
 
 def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
@@ -262,7 +262,7 @@ def may_take_over(status: Status) -> bool:
 
 def plan_takeover(status: Status) -> list[str]:
     """Return the steps and risks of a forced takeover."""
-    peer = peer_name(status)
+    peer = get_peer_name(status)
     addresses = list_virtual_ips(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [
@@ -283,5 +283,5 @@ def plan_takeover(status: Status) -> list[str]:
 def describe_step(name: str, status: Status) -> str:
     """Return the label of a next step, or of an alarm's topic."""
     if name == "replace":
-        return _("Replace %(name)s …", name=peer_name(status))
+        return _("Replace %(name)s …", name=get_peer_name(status))
     return _(TOPICS[name].label)

@@ -11,18 +11,18 @@ from typing import TypedDict
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
 from ..core.decision.bounds import Site
-from ..core.health.alarms import by_severity
+from ..core.health.alarms import sort_by_severity
 from ..core.health.status import Status
-from ..core.health.text import active_gateway, describe_failover
-from ..core.health.topics import topic_of
+from ..core.health.text import describe_failover, get_active_gateway
+from ..core.health.topics import find_topic
 from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.web import forms, handover, live
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, build_topic_url
-from ..core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
+from ..core.web.page import PageResponse, build_json_error, may_administer, page, require_valid_form, send, show_message
 from ..core.web.state import state
 from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, build_status_context
 from ..errors import AgentUnavailable, ClusterError
@@ -79,10 +79,10 @@ def _build_template_context(status: Status) -> dict[str, object]:
         "drawing": draw_diagram(status),
         "drawing_text": describe_diagram(status),
         "preference": text.describe_preference(status),
-        "active": active_gateway(status),
+        "active": get_active_gateway(status),
         "next_step": next_step(status),
         "place": build_topic_url,
-        "alarms": [{**alarm, "topic": topic_of(alarm["key"])} for alarm in by_severity(status["alarms"])],
+        "alarms": [{**alarm, "topic": find_topic(alarm["key"])} for alarm in sort_by_severity(status["alarms"])],
         "ticking": live.ticking,
         "may": may_administer(),
         "may_take_over": (possible := text.may_take_over(status)),
@@ -102,7 +102,7 @@ def _list_moving_addresses(status: Status) -> list[str]:
 # ---- status ----
 
 
-@needs("view")
+@requires_permission("view")
 def status_json() -> PageResponse:
     """Return the agent's status; with ``?parts=1`` also the pieces of the page that show it.
 
@@ -114,7 +114,7 @@ def status_json() -> PageResponse:
         status = send(GetStatus())
     except AgentUnavailable as error:
         if "parts" not in request.args and "seen" not in request.args:
-            return json_error(error)
+            return build_json_error(error)
         if request.args.get("seen") == "absent":
             return "", 204
         parts = dict.fromkeys(PARTS, "")
@@ -141,7 +141,7 @@ def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
     if figures is None and page_version == latest:
         return "", 204
     names = PARTS if page_version != latest else (*MEASURED_PARTS, "inside") if figures == "all" else MEASURED_PARTS
-    serving = active_gateway(status)
+    serving = get_active_gateway(status)
     response = jsonify(
         version=latest,
         node=status["node"]["id"],
@@ -168,27 +168,29 @@ def _render_parts(status: Status, names: Iterable[str]) -> RenderedParts:
 # ---- actions: each says what it will do before it does it ----
 
 
-@needs("administer")
+@requires_permission("administer")
 def failover_page() -> PageResponse:
     """Say what a failover will do."""
     return page("failover", status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def failover() -> PageResponse:
     """Fail over."""
     form = forms.FailoverForm()
     require_valid_form(form)
-    return handover.perform(lambda: describe_failover(send(FailOver(force=True) if form.force.data else FailOver())))
+    return handover.run_role_action(
+        lambda: describe_failover(send(FailOver(force=True) if form.force.data else FailOver()))
+    )
 
 
-@needs("administer")
+@requires_permission("administer")
 def maintenance_page() -> PageResponse:
     """Say what maintenance will do."""
     return page("maintenance", status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def maintenance() -> PageResponse:
     """Switch maintenance on or off."""
     form = forms.MaintenanceForm()
@@ -200,19 +202,19 @@ def maintenance() -> PageResponse:
         return _("Maintenance is on for %(time)s.", time=format_duration(result["left_s"]))
 
     if form.on.data == "1":
-        return handover.perform(begin, of_gateway=True)
+        return handover.run_role_action(begin, of_gateway=True)
     send(SetMaintenance(on=False))
     show_message(_("Maintenance is off. This gateway takes over again if the other gateway fails."))
     return redirect(url_for(".index"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def take_over_page() -> PageResponse:
     """Show the risks of a forced takeover."""
     return page("take_over", form=forms.TakeOverForm(formdata=None), status=send(GetStatus()))
 
 
-@needs("administer")
+@requires_permission("administer")
 def take_over() -> PageResponse:
     """End the wait for a silent peer, and take over."""
     form = forms.TakeOverForm()
@@ -226,24 +228,26 @@ def take_over() -> PageResponse:
 # ---- guarantees ----
 
 
-@needs("view")
+@requires_permission("view")
 def promise() -> PageResponse:
     """Show what each fault may cost with the present settings."""
     site, is_formed = _fetch_guarantee_parameters()
     return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)
 
 
-@needs("view")
+@requires_permission("view")
 def api_get_promise() -> Response:
     """Return the guarantees as JSON."""
     try:
         site, is_formed = _fetch_guarantee_parameters()
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)
     return jsonify(guarantees.guarantees_to_json(site, is_formed))
 
 
 def _fetch_guarantee_parameters() -> tuple[Site, bool]:
     status = send(GetStatus())
     current = send(GetSettings())
-    return guarantees.site_of(status, current["settings"] if current["formed"] else None), current["formed"]
+    return guarantees.get_guarantee_parameters(status, current["settings"] if current["formed"] else None), current[
+        "formed"
+    ]

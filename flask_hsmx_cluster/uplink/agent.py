@@ -6,7 +6,7 @@ from functools import partial
 
 from ..core.agent_config import AgentConfig
 from ..core.node.agent import Agent
-from ..services.config import declared_services
+from ..services.config import read_services_config
 from .manager import UplinkManager
 from .tracer import Tracer
 
@@ -20,5 +20,5 @@ def register(agent: Agent) -> None:
 
 
 def _has_services_or_hooks(config: AgentConfig) -> bool:
-    firmware = declared_services(config.services)
+    firmware = read_services_config(config.services)
     return bool(firmware.services or firmware.hooks)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..core.health.alarms import Alarm
-from ..core.i18n.sentence import Sentence, joined
+from ..core.i18n.sentence import Sentence, join_sentences
 from .model import GuestPath, Step, Trace
 
 _CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")
@@ -72,7 +72,7 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
 def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
     """Describe a step that fails on the passive gateway, possibly only because that gateway is passive."""
     excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
-    return joined([describe_failure(step, path, trace), excuse])
+    return join_sentences([describe_failure(step, path, trace), excuse])
 
 
 def describe_success(path: GuestPath, trace: Trace) -> str:
@@ -124,4 +124,6 @@ def build_alarm(step: Step, path: GuestPath, trace: Trace, active: bool, worse_t
         remedy.append(Sentence("There is no failover unless the other gateway passes this test."))
     if step in _MAY_BE_INTENDED and not worse_than_peer:
         remedy.append(Sentence("If you changed this on both gateways on purpose, restart both agents."))
-    return Alarm(f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, joined(remedy))
+    return Alarm(
+        f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, join_sentences(remedy)
+    )

@@ -23,11 +23,11 @@ from ..core.linux.netlink import (
     RTM_NEWROUTE,
     KernelLink,
     RequestSocket,
-    attribute,
-    attributes,
-    family_of,
-    kernel_link,
+    get_address_family,
+    pack_attribute,
     pack_request,
+    parse_attributes,
+    parse_link,
 )
 
 #: Identifies the host routes for test packets (``ip route show proto 75``).
@@ -71,7 +71,7 @@ class Kernel:
     def __init__(self, requests: RequestSocket) -> None:
         self._requests = requests
         self._links: dict[str | int, KernelLink] = {}
-        self.route_to = requests.route_to
+        self.look_up_route = requests.look_up_route
         self.addresses = requests.addresses
 
     def get_link(self, device: str | int) -> KernelLink | None:
@@ -81,19 +81,19 @@ class Kernel:
         if isinstance(device, int):
             request = _LINK.pack(device)
         else:
-            request = _LINK.pack(0) + attribute(_IFLA_IFNAME, device.encode() + b"\0")
+            request = _LINK.pack(0) + pack_attribute(_IFLA_IFNAME, device.encode() + b"\0")
         replies = self._requests.query(RTM_GETLINK, request)
-        link = kernel_link(replies[0]) if replies else None
+        link = parse_link(replies[0]) if replies else None
         if link is not None:
             self._links[link.name] = self._links[link.device] = link
         return link
 
     def get_neighbour(self, address: bytes, device: int) -> Neighbour:
-        request = NEIGHBOUR.pack(family_of(address), device, 0) + attribute(NDA_DST, address)
+        request = NEIGHBOUR.pack(get_address_family(address), device, 0) + pack_attribute(NDA_DST, address)
         for body in self._requests.query(RTM_GETNEIGH, request):
             state = NEIGHBOUR.unpack_from(body)[2]
             if state & _NUD_PERMANENT:
-                return Neighbour(attributes(body[NEIGHBOUR.size :]).get(NDA_LLADDR, b""))
+                return Neighbour(parse_attributes(body[NEIGHBOUR.size :]).get(NDA_LLADDR, b""))
             return Neighbour(unanswered=bool(state & (_NUD_INCOMPLETE | _NUD_FAILED)))
         return Neighbour()
 
@@ -102,18 +102,18 @@ class Kernel:
 
         The kernel does not check such an entry, and forgets it when it is no longer used.
         """
-        body = NEIGHBOUR.pack(family_of(address), link.device, _NUD_NOARP)
-        body += attribute(NDA_DST, address) + attribute(NDA_LLADDR, link.mac)
+        body = NEIGHBOUR.pack(get_address_family(address), link.device, _NUD_NOARP)
+        body += pack_attribute(NDA_DST, address) + pack_attribute(NDA_LLADDR, link.mac)
         self._requests.attempt([pack_request(RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)])
 
     def has_preferred_route(self, address: bytes, prefixlen: int, metric: int) -> bool:
         """Return whether the main table has a route to an address that takes precedence over the given route."""
-        request = _ROUTE.pack(family_of(address), 0, 0, 0, 0, 0, 0)
+        request = _ROUTE.pack(get_address_family(address), 0, 0, 0, 0, 0, 0)
         for body in self._requests.query(RTM_GETROUTE, request, dump=True):
             _family, length, table, protocol, _scope, _kind, flags = _ROUTE.unpack_from(body)
             if table != _MAIN_TABLE or length < prefixlen or protocol == ROUTE_PROTOCOL or flags & _RTM_F_CLONED:
                 continue
-            values = attributes(body[_ROUTE.size :])
+            values = parse_attributes(body[_ROUTE.size :])
             difference = int.from_bytes(values.get(_RTA_DST, b"")) ^ int.from_bytes(address)
             if difference >> (8 * len(address) - length):
                 continue
@@ -124,8 +124,10 @@ class Kernel:
     @contextmanager
     def add_temporary_host_route(self, address: bytes, device: int) -> Iterator[None]:
         """Add a temporary host route to a device. Errors are ignored, because the test packet then fails."""
-        body = _ROUTE.pack(family_of(address), 8 * len(address), _MAIN_TABLE, ROUTE_PROTOCOL, _SCOPE_LINK, _UNICAST, 0)
-        body += attribute(_RTA_DST, address) + attribute(_RTA_OIF, device.to_bytes(4, sys.byteorder))
+        body = _ROUTE.pack(
+            get_address_family(address), 8 * len(address), _MAIN_TABLE, ROUTE_PROTOCOL, _SCOPE_LINK, _UNICAST, 0
+        )
+        body += pack_attribute(_RTA_DST, address) + pack_attribute(_RTA_OIF, device.to_bytes(4, sys.byteorder))
         self._requests.attempt([pack_request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)])
         try:
             yield

@@ -7,7 +7,7 @@ from enum import StrEnum
 from functools import cached_property
 
 from ..core.heartbeat.topology import planned_addresses, watched_port_names
-from ..core.settings.model import Settings, router_of
+from ..core.settings.model import Settings, find_router_network
 from ..core.values import Interface
 
 #: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.
@@ -129,7 +129,7 @@ def _find_shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
     """Return port and router of the default route that follows the active role."""
     for route in settings.routes:
         is_default = route.destination.version == version and route.destination.prefixlen == 0
-        if is_default and (network := router_of(settings, route)):
+        if is_default and (network := find_router_network(settings, route)):
             return network[0], route.via.packed
     for connection in settings.pppoe:
         if version == 4 and connection.enabled and connection.default_route:

@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from ..core.linux.bpf import attach_filter
 from ..core.linux.clock import boot_time_s
-from ..core.linux.netlink import family_of
-from ..core.linux.ping import ip_packet
+from ..core.linux.netlink import get_address_family
+from ..core.linux.ping import build_ip_packet
 
 #: Size of a test packet, bytes: the least that IPv6 needs. A smaller MTU stops it.
 LARGE_SIZE = 1280
@@ -90,7 +90,7 @@ def build_neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> 
     if len(target) == 4:
         return struct.pack("!HHBBH6s4s6x4s", 1, _ETH_IPV4, 6, 4, _ARP_REQUEST, source_mac, source, target)
     message = struct.pack("!B7x16s", _SOLICITATION, target) + b"\1\1" + source_mac
-    return ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
+    return build_ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
 
 
 def get_solicited_mac(target: bytes) -> bytes:
@@ -123,21 +123,21 @@ class Capture:
         protocol = socket.IPPROTO_ICMP if len(target) == 4 else socket.IPPROTO_ICMPV6
         identifier = self._token & 0xFFFF if identifier is None else identifier
         message = struct.pack("!B3xH2xI", _ECHO_TYPES[len(target)][kind], identifier, self._token)
-        return ip_packet(source, target, protocol, _pad_payload(message, target), hops, may_fragment=False)
+        return build_ip_packet(source, target, protocol, _pad_payload(message, target), hops, may_fragment=False)
 
     def build_syn(self, source: bytes, target: bytes, hops: int, large: bool = False) -> bytes:
         """Build a TCP SYN packet to a web server."""
         port = 0x8000 | self._token & 0x7FFF
         segment = struct.pack("!HHI4xBBH4x", port, _WEB_PORT, self._token - 1, 5 << 4, _TCP_SYN, 1024)
         segment = _pad_payload(segment, target) if large else segment
-        return ip_packet(source, target, socket.IPPROTO_TCP, segment, hops, may_fragment=False)
+        return build_ip_packet(source, target, socket.IPPROTO_TCP, segment, hops, may_fragment=False)
 
     def send_datagram(self, source: bytes, target: bytes) -> None:
         """Send a datagram as a local program does, from an address that this gateway need not have.
 
         :raises OSError: the kernel has no route for it, or the firewall forbids it.
         """
-        family = family_of(target)
+        family = get_address_family(target)
         with socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
             if family == socket.AF_INET:
                 sender.setsockopt(socket.SOL_IP, socket.IP_TRANSPARENT, 1)

@@ -67,7 +67,7 @@ class Tracer:
         port = kernel.get_link(path.port)
         if port is None or not port.carrier or port.part_of or len(port.mac) != 6:
             return Trace()
-        if active and not kernel.route_to(path.address.ip.packed).local:
+        if active and not kernel.look_up_route(path.address.ip.packed).local:
             return Trace()
         # Remove the routes first: closing the capture is slow.
         with closing(Capture()) as capture, ExitStack() as routes:
@@ -107,7 +107,7 @@ class _TraceRun:
     def trace(self, known_portal: bool) -> Trace:
         gateway = self._prepare_guest()
         simulated = self._prepare_uplink()
-        route = self._kernel.route_to(self._outside, self._path.guest, self._device.device)
+        route = self._kernel.look_up_route(self._outside, self._path.guest, self._device.device)
         if route.device in (self._port.device, self._device.device):
             self._trace.faces_uplink = True
             self._results[Step.ROUTE] = False
@@ -128,7 +128,7 @@ class _TraceRun:
             self._kernel.add_blackhole_neighbour(guest, link._replace(mac=self._port.mac))
         if self._active:
             return address.ip.packed
-        route = self._kernel.route_to(guest)
+        route = self._kernel.look_up_route(guest)
         if route.device == self._port.device and route.source and ip_address(route.source) in address.network:
             return route.source
         if not self._kernel.has_preferred_route(guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]):
@@ -250,7 +250,7 @@ class _TraceRun:
 
         # The ping was steered to the port.
         if self._device != self._port and not self._capture.wait_for(arrives_on_macvlan, 0):
-            route = self._kernel.route_to(self._outside, self._path.guest, self._port.device)
+            route = self._kernel.look_up_route(self._outside, self._path.guest, self._port.device)
         link = self._kernel.get_link(departure.device) if departure else None
         return route if link is None or link.device == route.device else KernelRoute(link.device)
 
@@ -321,7 +321,7 @@ class _TraceRun:
             self._results[Step.UPLINK_ARP] = answer is not None
         elif simulated and len(public) == 4 and self._results[Step.NAT]:
             # Without an address on the uplink, ``masquerade`` borrows one from another port.
-            is_ours = public in self._path.shared or self._kernel.route_to(public).local
+            is_ours = public in self._path.shared or self._kernel.look_up_route(public).local
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
     def _test_router(self, link: KernelLink, router: bytes, simulated: bool) -> None:
@@ -343,7 +343,7 @@ class _TraceRun:
 
         A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
         """
-        local = self._kernel.route_to(self._outside)
+        local = self._kernel.look_up_route(self._outside)
         if not simulated and local.device == port.device and local.source and local.source not in self._path.shared:
             return local.source
         return self._find_own_address(port, router) or self._get_neutral_source(port)

@@ -24,10 +24,10 @@ from ..core.rpc.schema import Schema
 from ..core.settings import model as settings
 from ..core.values import Json
 from ..core.web import rest
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..core.web.handover import respond_then_run
 from ..core.web.host_compatibility import read_complete_body
-from ..core.web.page import call, json_error
+from ..core.web.page import build_json_error, call
 from ..core.web.reached_address import list_connected_addresses
 from ..errors import ClusterError, RequestRefused
 
@@ -57,7 +57,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 def _make_get_view(verb: Verb) -> Callable[[], Response]:
-    @needs(verb.permission)
+    @requires_permission(verb.permission)
     def view() -> Response:
         query = {
             name: request.args.get(name, argument.default, type=argument.kind)
@@ -67,16 +67,16 @@ def _make_get_view(verb: Verb) -> Callable[[], Response]:
         try:
             return jsonify(call(verb.name, **arguments))
         except ClusterError as error:
-            return json_error(error)
+            return build_json_error(error)
 
     return view
 
 
 def _make_post_view(verb: Verb) -> Callable[[], Response]:
-    @needs(verb.permission)
+    @requires_permission(verb.permission)
     def view() -> Response:
         if not _passes_csrf_check():
-            return json_error(
+            return build_json_error(
                 RequestRefused(
                     "The request could have been made by another site.",
                     "Send JSON, with the header X-HSMX-Cluster or X-CSRFToken.",
@@ -86,9 +86,9 @@ def _make_post_view(verb: Verb) -> Callable[[], Response]:
         try:
             return _dispatch(verb, _read_arguments(verb.arguments))
         except ClusterError as error:
-            return json_error(error, 400 if isinstance(error, _MalformedBody) else None)
+            return build_json_error(error, 400 if isinstance(error, _MalformedBody) else None)
         except RequestEntityTooLarge:
-            return json_error(
+            return build_json_error(
                 RequestRefused(
                     "The body is longer than the app allows.", "Send less, or raise its MAX_CONTENT_LENGTH."
                 ),
@@ -179,7 +179,7 @@ def check_query() -> Response | None:
     for name, argument in (verb.query or verb.arguments).items():
         problem = _check_parameter(request.args.getlist(name), argument.schema)
         if problem:
-            return json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
+            return build_json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
     return None
 
 

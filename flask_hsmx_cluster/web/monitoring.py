@@ -17,7 +17,7 @@ from ..core.web.access import monitoring_endpoint
 from ..core.web.page import wants_json
 from ..errors import ClusterError
 from ..extension import state
-from ..status.metrics import metrics_text as metrics_text
+from ..status.metrics import render_metrics as render_metrics
 
 #: Content type of ``/metrics``.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
@@ -53,7 +53,7 @@ def _is_public() -> bool:
 def metrics() -> Response:
     """Return this gateway's metrics; 503 without an agent."""
     try:
-        return Response(metrics_text(state().send(GetStatus())), content_type=CONTENT_TYPE)
+        return Response(render_metrics(state().send(GetStatus())), content_type=CONTENT_TYPE)
     except ClusterError as error:
         return Response(f"# {error.message}\n", 503, content_type=CONTENT_TYPE)
 

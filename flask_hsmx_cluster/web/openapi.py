@@ -15,7 +15,7 @@ from ..core.rpc.request import Verb
 from ..core.rpc.schema import Components, Schema
 from ..core.values import named
 from ..core.web import rest
-from ..core.web.access import needs
+from ..core.web.access import requires_permission
 from ..errors import FindingJson
 from ..version import __version__
 from .api import OPERATIONS
@@ -79,7 +79,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/api/openapi.json", "api_get_openapi", serve_document, methods=["GET"])
 
 
-@needs("view")
+@requires_permission("view")
 def serve_document() -> Response:
     """Return the OpenAPI document of the REST API."""
     components = Components()
@@ -100,7 +100,7 @@ def _add_status_sections(components: Components) -> None:
     """Add the features' parts to the schema of the status."""
     status = components.schemas["Status"]
     for key, section in SECTIONS.items():
-        status["properties"][key] = components.schema_of(section.content_type)
+        status["properties"][key] = components.build_schema(section.content_type)
         status["required"].append(key)
 
 
@@ -123,7 +123,7 @@ def _describe_operation(path: str, method: str, verb: Verb, components: Componen
     def describe_response(description: str, reply_type: object) -> Schema:
         return {
             "description": description,
-            "content": {"application/json": {"schema": components.schema_of(reply_type)}},
+            "content": {"application/json": {"schema": components.build_schema(reply_type)}},
         }
 
     errors = dict(_ERRORS)

@@ -27,7 +27,7 @@ from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.web.layout import render_page
-from ..core.web.page import http_status, json_error, wants_json
+from ..core.web.page import build_json_error, get_http_status, wants_json
 from ..errors import ClusterError, NotActive
 from ..extension import state
 from ..replication.scope.host_app import host_database
@@ -45,7 +45,7 @@ _REFUSAL = "hsmx_cluster.refusal"
 ErrorHandler = Callable[[Any], Any]
 
 
-def is_refusal(error: BaseException) -> bool:
+def is_refused_write(error: BaseException) -> bool:
     """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, comes from the write fence."""
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
@@ -57,15 +57,15 @@ def refused_write(error: BaseException) -> Response | None:
 
     The host's session is rolled back: PostgreSQL has ended its transaction, and the host's layout may want to read.
     """
-    if not is_refusal(error):
+    if not is_refused_write(error):
         return None
     _roll_back()
     refused = _build_not_active_error()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
     if request.is_json or wants_json() or _is_resource():
-        answer = json_error(refused)
+        answer = build_json_error(refused)
     else:
-        answer = make_response(_render_refusal(refused), http_status(refused))
+        answer = make_response(_render_refusal(refused), get_http_status(refused))
     answer.headers["Cache-Control"] = "no-store"
     return answer
 
@@ -113,13 +113,18 @@ def _watch_response(_app: Flask, **_extra: Any) -> None:
 def _record_unhandled_refusal(_app: Flask, exception: BaseException, **_extra: Any) -> None:
     """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
-    request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refusal(cause)), None)
+    request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refused_write(cause)), None)
 
 
 def _record_caught_refusal(context: ExceptionContext) -> None:
     """Record a refused write that a catch-all error handler will handle. Flask sends no signal in that case."""
     error = context.sqlalchemy_exception
-    if error and has_request_context() and is_refusal(error) and (_is_resource() or _blueprint_catches_all(error)):
+    if (
+        error
+        and has_request_context()
+        and is_refused_write(error)
+        and (_is_resource() or _blueprint_catches_all(error))
+    ):
         request.environ[_REFUSAL] = error
 
 

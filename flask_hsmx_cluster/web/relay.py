@@ -19,7 +19,7 @@ from ..core.rpc.client import MAX_MESSAGE
 from ..core.rpc.request import ControlRequest
 from ..core.web import host_compatibility
 from ..core.web.access import is_peer_request, peer_endpoint
-from ..core.web.page import http_status
+from ..core.web.page import get_http_status
 from ..core.web.state import state
 from ..errors import ClusterError
 from ..membership.api import RelayPairingMessage
@@ -94,7 +94,7 @@ def _relay_body(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -
         reply = state().send(make_request(base64.b64encode(message).decode()))
         return Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
     except ClusterError as error:
-        return _make_empty_response(http_status(error))
+        return _make_empty_response(get_http_status(error))
     except (KeyError, TypeError, binascii.Error):
         return _make_empty_response(502)
 

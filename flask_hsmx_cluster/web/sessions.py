@@ -19,7 +19,7 @@ from werkzeug.local import LocalProxy
 
 from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
-from .read_only import is_refusal
+from .read_only import is_refused_write
 
 if TYPE_CHECKING:
     from cryptography.fernet import Fernet
@@ -71,7 +71,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
         try:
             session = host.open_session(app, _copy_without_cookies(app, request) if ended else request)
         except Exception as error:
-            if not is_refusal(error):
+            if not is_refused_write(error):
                 raise
             _roll_back()
             ended = True  # the host has tried to delete an expired session
@@ -97,7 +97,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
         try:
             host.save_session(app, session, response)
         except Exception as error:
-            if not is_refusal(error):
+            if not is_refused_write(error):
                 raise
             _roll_back()
             object.__setattr__(self, "_refused", True)

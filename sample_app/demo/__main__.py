@@ -14,7 +14,7 @@ import sys
 from ..lab import Lab, LabError
 from ..machines import APP, Machines
 from . import tour
-from .forward import Forwarder, Target, free_ports
+from .forward import Forwarder, Target, find_free_ports
 from .lab_page import LabPage
 
 #: The search for four consecutive free ports starts here.
@@ -49,7 +49,7 @@ def run_lab(first_port: int) -> int:
         lab = stack.enter_context(Lab(app=APP, postgres=True, wan=True))
         machines = stack.enter_context(contextlib.closing(Machines(lab, portal=True)))
         machines.start()
-        port = free_ports(first_port)
+        port = find_free_ports(first_port)
         if port != first_port:
             print(f"Port {first_port} is taken, perhaps by another demo; this one uses {port} to {port + 3}.")
         addresses = [gateway.address("lan0").split("/")[0] for gateway in lab.gateways]

@@ -148,7 +148,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
         writer.write_eof()
 
 
-def free_ports(first: int) -> int:
+def find_free_ports(first: int) -> int:
     """Return the first of four free ports in a row, at or after ``first``."""
     for start in range(first, min(first + 200, 65530), 10):
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):

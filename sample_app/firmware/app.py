@@ -21,7 +21,7 @@ from flask_hsmx_cluster import HSMXCluster
 from . import config as configuration
 from . import firewall, services
 from .access import current_user, permits, user_name
-from .demo_data import HOTEL, demo_rows
+from .demo_data import HOTEL, make_demo_rows
 from .models import Base, FirewallRule, Language, db
 from .navigation import NAVIGATION
 from .pages import blueprint
@@ -93,7 +93,7 @@ def prepare(app: Flask) -> None:
         app.secret_key = app.secret_key or _load_secret_key(state / "secret-key")
         Base.metadata.create_all(db.engine)
         if db.session.scalar(select(Language.id)) is None:
-            db.session.add_all(demo_rows(app.config["FIRMWARE_NAME"], _demo_day(app.config["FIRMWARE_DEMO_DATE"])))
+            db.session.add_all(make_demo_rows(app.config["FIRMWARE_NAME"], _demo_day(app.config["FIRMWARE_DEMO_DATE"])))
             _advance_sequences()
             db.session.add_all(firewall.make_default_rules(app.config))
             db.session.commit()

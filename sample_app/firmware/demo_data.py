@@ -112,7 +112,7 @@ _NOTES = ("Reception", "Reception", "Conference Uri", "Spa day guests", "Wedding
 CODE_LETTERS = "ABCDEFGHJKLMNPQRSTUVWXYZ23456789"
 
 
-def demo_rows(gateway: str, day: datetime) -> Iterator[Base]:
+def make_demo_rows(gateway: str, day: datetime) -> Iterator[Base]:
     """Yield every row of the demo, in the order in which they can be inserted.
 
     :param gateway: name of this gateway; licence, certificates and its own addresses differ by it, nothing else does.

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.firewall.check import Allowed, check, stated
 from flask_hsmx_cluster.firewall.rules import Peer, Rule, Service, rules, services
 
 from .models import FirewallRule
-from .network import write_whole
+from .network import write_atomically
 
 FILE = "firewall.json"
 RESULT_FILE = "firewall-result.json"
@@ -104,7 +104,7 @@ def is_too_open(row: FirewallRule) -> bool:
 def save(state: Path, rows: Iterable[FirewallRule]) -> None:
     """Write the rules for the daemon."""
     saved = [{"action": row.action, "protocol": row.protocol, "port": row.port, "source": row.source} for row in rows]
-    write_whole(state / FILE, {"rules": saved})
+    write_atomically(state / FILE, {"rules": saved})
 
 
 def render_nft_rules(data: Any) -> str:
@@ -181,7 +181,7 @@ class RuleLoader:
                 return False
             self._seen = stamp
             text = file.read(MAX_FILE + 1)
-        write_whole(self._result, {"error": self._load(text)})
+        write_atomically(self._result, {"error": self._load(text)})
         return True
 
     @staticmethod

@@ -25,7 +25,7 @@ from typing import Any
 
 SETTINGS_FILE = "network.json"
 RESULT_FILE = "network-result.json"
-STATED_FILE = "own-addresses.json"
+REQUESTED_FILE = "own-addresses.json"
 MAX_FILE = 64 * 1024
 MAX_PORTS = 32
 MAX_ADDRESSES = 8
@@ -239,7 +239,9 @@ def save_settings(state: Path, ports: Mapping[str, tuple[str, ...]], result: Res
         before = None
     revision = 1 + max(before.revision if before else 0, result.revision if result else 0)
     settings = Settings(revision, validate_addresses(ports))
-    write_whole(state / SETTINGS_FILE, {"revision": revision, "ports": {k: list(v) for k, v in settings.ports.items()}})
+    write_atomically(
+        state / SETTINGS_FILE, {"revision": revision, "ports": {k: list(v) for k, v in settings.ports.items()}}
+    )
     return settings
 
 
@@ -258,7 +260,7 @@ def load_result(path: Path) -> Result | None:
         return None
 
 
-def write_whole(path: Path, data: Mapping[str, Any]) -> None:
+def write_atomically(path: Path, data: Mapping[str, Any]) -> None:
     """Write a file atomically."""
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     # O_EXCL: a less privileged owner of the directory must not be able to redirect the write.

@@ -73,7 +73,7 @@ class Daemon:
     def __init__(self, state: Path, result: Path, stated: Path | None = None) -> None:
         self.state = state
         self.result = result
-        self.stated = stated or state / network.STATED_FILE
+        self.stated = stated or state / network.REQUESTED_FILE
         self._seen: list[tuple[int, int, int] | None] = [None, None]
         known = network.load_result(result)
         self.revision = known.revision if known else 0
@@ -152,7 +152,7 @@ class Daemon:
     def _report(self, errors: list[str]) -> None:
         for error in errors:
             log.warning("%s", error)
-        network.write_whole(
+        network.write_atomically(
             self.result,
             {"revision": self.revision, "errors": errors, "managed": [list(item) for item in self.managed]},
         )
@@ -169,7 +169,7 @@ def main() -> None:
     daemon = Daemon(
         state,
         Path(config["FIRMWARE_NETWORK_RESULT"] or state / network.RESULT_FILE),
-        Path(config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE,
+        Path(config["HSMX_CLUSTER_STATE_DIR"]) / network.REQUESTED_FILE,
     )
     firewall = RuleLoader(state, result_file(config))
     stopping: list[int] = []

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from flask_hsmx_cluster.pppoe.pppd import quoted
+from flask_hsmx_cluster.pppoe.pppd import quote_option
 
 from .namespace import Namespace, run
 
@@ -58,7 +58,7 @@ class Concentrator:
 
     def set_users(self, users: Mapping[str, str]) -> None:
         if _kernel_has_ppp():
-            lines = [f"{quoted(user)} * {quoted(password)} *\n" for user, password in users.items()]
+            lines = [f"{quote_option(user)} * {quote_option(password)} *\n" for user, password in users.items()]
         else:
             lines = [f"{user}\t{password}\n" for user, password in users.items()]
         self._secrets.write_text("".join(lines))

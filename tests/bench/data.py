@@ -76,7 +76,7 @@ class _AlternatingPair:
         promotion.demote(former.connection, 0)
         self.active.maintain_active()
         former.follow(self.active)
-        self.active.be_synchronous()
+        self.active.enable_synchronous_commits()
 
 
 def _promotion(

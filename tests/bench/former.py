@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from sample_app.lab import Lab
-from tests.compatibility.installation import Installation, take_out
+from tests.compatibility.installation import Installation, extract_release
 
 COMMIT = ""
 
 
 def install(lab: Lab) -> None:
     """Give both gateways that commit's package and firmware, before they start."""
-    source = take_out(COMMIT, lab.directory / "former")
+    source = extract_release(COMMIT, lab.directory / "former")
     for gateway in lab.gateways:
         gateway.environment["PYTHONPATH"] = str(source.with_name(f"former-{gateway.name}"))
         Installation(gateway).begin(source)

@@ -19,7 +19,7 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.history.manager import HistoryManager
-from tests.unit.gateways import World, in_memory, without_real_links
+from tests.unit.gateways import World, make_memory_directory, stub_link_checks
 from tests.unit.history.pair import Pair, fill_month
 from tests.web.fake_agent import FakeAgent
 
@@ -42,11 +42,11 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
         return
     with (
         pytest.MonkeyPatch.context() as monkeypatch,
-        in_memory() as root,
+        make_memory_directory() as root,
         tempfile.TemporaryDirectory() as state,
         FakeAgent().listening(Path(state) / "agent.sock") as agent,
     ):
-        without_real_links(monkeypatch)
+        stub_link_checks(monkeypatch)
         world = World(root)
         world.form()
         pair = Pair(world, monkeypatch)

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import LabError
 from tests.replication.conftest import Pair, drop_subscriptions, renew
-from tests.replication.hosted import Hosted
+from tests.replication.hosted import HostSchemaPair
 from tests.replication.quarantines import Quarantine
 
 from .servers import two_servers
@@ -50,7 +50,7 @@ def _reapplying(kind: str, size: str) -> Iterator[Run]:
             for reset in (drop_subscriptions, renew):
                 for server in servers:
                     reset(server)
-            with contextlib.closing(Hosted(Pair(*servers), _TABLES, _SCOPE)) as two:
+            with contextlib.closing(HostSchemaPair(Pair(*servers), _TABLES, _SCOPE)) as two:
                 two.app(two.a, "INSERT INTO room VALUES (1, 0)")
                 two.settle(two.a, two.b)
                 fork = two.promote(two.b, two.a)

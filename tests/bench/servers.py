@@ -10,7 +10,7 @@ from pathlib import Path
 
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
-from tests.replication.conftest import make_follower
+from tests.replication.conftest import create_follower_role
 from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
@@ -29,7 +29,7 @@ def two_servers() -> Iterator[tuple[PostgresServer, PostgresServer]]:
             undo.callback(server.remove)
             server.create()
             server.start()
-            make_follower(server)
+            create_follower_role(server)
         yield a, b
 
 
@@ -48,7 +48,7 @@ def two_sides(
         )
         a.promote(1)
         b.follow(a)
-        a.be_synchronous()
+        a.enable_synchronous_commits()
         yield a, b
 
 

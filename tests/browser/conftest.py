@@ -24,7 +24,7 @@ from ..support.chromium import (  # noqa: E402
     CHROMIUM,
     chromium,
 )
-from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, files_tree, kept_row  # noqa: E402
+from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, make_file_tree_status, make_quarantine_row  # noqa: E402
 
 
 @contextlib.contextmanager
@@ -65,10 +65,10 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     )
     agent = FakeAgent()
     agent.form()
-    agent.keep(PEER_ID, kept_row(1), kept_row(2))
+    agent.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     agent.verified = compared("public.voucher")
     agent.files = files(
-        files_tree(
+        make_file_tree_status(
             "asks",
             asks=300,
             of=1200,

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab
 from sample_app.machines import APP, Machines
@@ -41,7 +41,7 @@ def demo() -> Iterator[SimpleNamespace]:
         lab = stack.enter_context(Lab(app=APP, postgres=True))
         machines = stack.enter_context(contextlib.closing(Machines(lab)))
         machines.start()
-        port = free_ports(24480)
+        port = find_free_ports(24480)
         hosts = {"a": "10.0.0.1", "b": "10.0.0.2", "virtual": lab.virtual_ip}
         targets = {port + at: Target(name, host) for at, (name, host) in enumerate(hosts.items(), 1)}
         forwarder = Forwarder(lab.client, targets)

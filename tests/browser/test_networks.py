@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.machines import APP, Machines
@@ -35,7 +35,7 @@ def pair() -> Iterator[SimpleNamespace]:
         machines.start()
         form(lab)
         stack.enter_context(Concentrator(lab, {USER: PASSWORD}).running())
-        port = free_ports(24680)
+        port = find_free_ports(24680)
         forwarder = Forwarder(lab.client, {port: Target("A", "10.0.0.1"), port + 1: Target("B", "10.0.0.2")})
         forwarder.start()
         stack.callback(forwarder.close)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 
 from ..lab.hotel import hotel, needs_postgres
 from ..lab.test_rehearsal import ready
@@ -23,7 +23,7 @@ pytestmark = [*needs_lab, needs_postgres, pytest.mark.thorough]
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Any]:
     with hotel() as lab:
-        port = free_ports(24780)
+        port = find_free_ports(24780)
         with contextlib.closing(Forwarder(lab.client, {port: Target("The virtual IP", lab.virtual_ip)})) as forwarder:
             forwarder.start()
             yield lab, f"http://127.0.0.1:{port}"

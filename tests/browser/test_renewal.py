@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo.forward import Forwarder, Target, free_ports
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab, form
 from sample_app.machines import APP, Machines
@@ -37,7 +37,7 @@ def pair() -> Iterator[SimpleNamespace]:
         machines = stack.enter_context(contextlib.closing(Machines(lab)))
         machines.start()
         form(lab, "--boot-hold-s", "1")
-        port = free_ports(24680)
+        port = find_free_ports(24680)
         targets = {port + at: Target(name, host) for at, (name, host) in enumerate(ADDRESSES.items(), 1)}
         forwarder = Forwarder(lab.client, targets)
         forwarder.start()

@@ -16,17 +16,17 @@ PACKAGE = "flask_hsmx_cluster"
 MANUAL = REPOSITORY / "docs" / "upgrading.md"
 
 
-def releases() -> dict[str, str]:
+def read_releases() -> dict[str, str]:
     """Return the commit of each released version, as the manual names them."""
     return dict(re.findall(r"^\| ([0-9.]+) \| `([0-9a-f]{7,40})` \|", MANUAL.read_text(), re.MULTILINE))
 
 
-def released_versions() -> list[str]:
+def list_released_commits() -> list[str]:
     """Return the commits of the released versions."""
-    return list(releases().values())
+    return list(read_releases().values())
 
 
-def take_out(commit: str, target: Path) -> Path:
+def extract_release(commit: str, target: Path) -> Path:
     """Extract a released version's package and sample firmware from the git history into a new directory."""
     git = ["git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY)]
     archive = subprocess.run([*git, "archive", commit, PACKAGE, "sample_app", "setup.cfg"], capture_output=True)

@@ -19,13 +19,13 @@ from flask_hsmx_cluster import models
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.linux.clock import Moment
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.core.settings.revisions import RevisionState, draft
+from flask_hsmx_cluster.core.settings.revisions import RevisionState, draft_revision
 from flask_hsmx_cluster.core.store import store as store_store
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo
 from flask_hsmx_cluster.renewal.steps import Baseline, Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
 
-from .surface import KEY, OWN, PEER, WHEN, examples
+from .surface import KEY, OWN, PEER, WHEN, make_example_settings
 
 #: The boot id of the machine on which the store was written.
 BOOT = mock.patch.object(store_store, "machine_boot_id", lambda: "3f0c9f9e-0000-4000-8000-000000000000")
@@ -38,8 +38,8 @@ def fill_store(store: NodeStore) -> None:
         store.identify(MACHINE, MACS)
     authors = (OWN, PEER, OWN)
     first, second, third = (
-        draft(None, settings, author, "gateway", WHEN, KEY)
-        for settings, author in zip(examples().values(), authors, strict=True)
+        draft_revision(None, settings, author, "gateway", WHEN, KEY)
+        for settings, author in zip(make_example_settings().values(), authors, strict=True)
     )
     store.save_revision_state(RevisionState(first), [Key(6, b"6" * 32)])
     store.save_revision_state(RevisionState(third, (first.digest,), second, first, second.digest), [KEY])

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from sample_app.lab.privileges import REPOSITORY
 
-from .installation import PACKAGE, releases, write_entry_points
+from .installation import PACKAGE, read_releases, write_entry_points
 
 #: Longer messages are left out, bytes.
 MAX_MESSAGE_SIZE = 12_000
@@ -99,7 +99,7 @@ def record(version: str, tests: list[str]) -> None:
         records = source / "records"
         records.mkdir()
         records.chmod(0o1777)
-        archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", releases()[version]])
+        archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", read_releases()[version]])
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
         write_entry_points(source, source)
         for channel, (module, owner) in ENDPOINTS[version].items():

@@ -51,7 +51,7 @@ from flask_hsmx_cluster.core.settings.model import Advanced, Link, LinkEnd, Node
 from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.core.settings.pppoe import Connection
-from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionState, offer
+from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionState, build_offer
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.notify import webhook
 from flask_hsmx_cluster.notify.message import Message, Notice
@@ -327,17 +327,17 @@ def _describe_stored_data() -> Lines:
 
 def _describe_settings() -> Lines:
     """Describe the signed settings. If one byte changes, one version rejects the other's signature."""
-    for name, settings in examples().items():
+    for name, settings in make_example_settings().items():
         revision = Revision(3, "c" * 64, "", OWN, "gateway-a", WHEN, settings).signed(KEY)
         yield f"settings {name} protocol", settings.protocol
         yield f"settings {name} signed", revision.to_dict()
         yield f"settings {name} digest", revision.digest
         revision_state = RevisionState(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
-        offered = json.dumps(offer(revision_state).to_dict(), sort_keys=True)
+        offered = json.dumps(build_offer(revision_state).to_dict(), sort_keys=True)
         yield f"settings {name} offer", hashlib.sha256(offered.encode()).hexdigest()
 
 
-def examples() -> dict[str, Settings]:
+def make_example_settings() -> dict[str, Settings]:
     """Return example settings: in the oldest form, and with every possible setting."""
     nodes = (Node(OWN, "gateway-a"), Node(PEER, "gateway-b"))
     sync = Link(

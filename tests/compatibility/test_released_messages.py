@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.core import values
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
-from tests.compatibility.installation import releases
+from tests.compatibility.installation import read_releases
 from tests.support.declarations import list_request_classes
 
 RECORDS = Path(__file__).parent
@@ -18,7 +18,7 @@ CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
 
 
 def read_recorded_messages():
-    for version in releases():
+    for version in read_releases():
         for line in (RECORDS / f"messages-{version}.jsonl").read_text().splitlines():
             message = json.loads(line)
             yield pytest.param(message, id=f"{version} {message['channel']} {message['verb']}")

@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster import models
 from flask_hsmx_cluster.core.store.store import NodeStore
-from tests.compatibility.installation import take_out
+from tests.compatibility.installation import extract_release
 from tests.compatibility.node_store import BOOT, fill_store, read_contents
 
 RELEASED = sorted((Path(__file__).parent).glob("node-store-*.sql"))
@@ -43,4 +43,4 @@ def test_the_recorded_store_has_something_in_every_table() -> None:
 
 def test_missing_release_commit_error_suggests_git_fetch(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="git fetch --unshallow"):
-        take_out("0" * 40, tmp_path / "released")
+        extract_release("0" * 40, tmp_path / "released")

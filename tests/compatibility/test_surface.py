@@ -19,8 +19,8 @@ import pytest
 from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionRefused
 from flask_hsmx_cluster.version import __version__
 
-from .installation import releases
-from .surface import KEY, describe_public_interface, examples
+from .installation import read_releases
+from .surface import KEY, describe_public_interface, make_example_settings
 
 RECORDS = Path(__file__).parent
 RELEASED = sorted(RECORDS.glob("released-*.txt"))
@@ -62,7 +62,7 @@ def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str,
     assert not lost, f"{release.stem} promised this:\n" + "\n".join(lost)
 
 
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize("version", read_releases())
 def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version: str) -> None:
     expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
     assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
@@ -80,7 +80,7 @@ def test_an_older_version_reads_what_this_one_stores(present: dict[str, str]) ->
 def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) -> None:
     """The test of the released interfaces checks that this version signs the settings identically."""
     signed = [json.loads(line) for name, line in released(release).items() if re.fullmatch("settings .+ signed", name)]
-    assert len(signed) == len(examples())
+    assert len(signed) == len(make_example_settings())
     for revision_json in signed:
         revision = Revision.from_dict(revision_json)
         revision.verify([KEY])
@@ -92,7 +92,7 @@ def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) ->
 def test_the_signed_settings_have_every_kind_of_value() -> None:
     """Add each new setting to these examples, because its signed form is fixed once it is released."""
     values_by_field: dict[str, list[object]] = {}
-    for settings in examples().values():
+    for settings in make_example_settings().values():
         collect_values(settings, values_by_field)
     assert not [name for name, values in values_by_field.items() if all(value in ("", (), None) for value in values)]
     assert not [

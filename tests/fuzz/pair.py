@@ -32,7 +32,7 @@ from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
 from flask_hsmx_cluster.services.guest_monitor import GuestMonitor
 from flask_hsmx_cluster.services.manager import ServicesManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
-from tests.unit.gateways import Gateway, World, in_memory, without_real_links
+from tests.unit.gateways import Gateway, World, make_memory_directory, stub_link_checks
 from tests.unit.replication.fakes import FakeWorker
 from tests.unit.replication.quarantine.test_requests import FakeReplicator
 from tests.unit.replication.test_forming import Database
@@ -90,11 +90,11 @@ class FuzzPair:
         self._stack = ExitStack()
         patch = pytest.MonkeyPatch()
         self._stack.callback(patch.undo)
-        without_real_links(patch)
+        stub_link_checks(patch)
         patch.setattr(replication_preflight, "_silent", lambda route, port: "")
         patch.setattr("flask_hsmx_cluster.replication.manager.REPLICATION_START_TIMEOUT_S", 0)  # nothing is copied here
         patch.setattr("flask_hsmx_cluster.core.linux.nftables.ruleset", _refuse_ruleset)
-        self._root = self._stack.enter_context(in_memory())
+        self._root = self._stack.enter_context(make_memory_directory())
         self._formed = formed
         self._number = 0
         self._start_agents()
@@ -167,14 +167,14 @@ class FuzzPair:
     def sealed(self, payload: bytes) -> bytes:
         """Return a request of B to A, sealed with the cluster's key for A's present incarnation."""
         own, other = self.ids
-        receiver = self.world.a.agent.rpc._receiver_of(own)
+        receiver = self.world.a.agent.rpc._get_receiver(own)
         return seal_request(self.world.b.store.keys()[0], other, own, receiver.incarnation, payload)[0]
 
     def ask_a(self, payload: bytes) -> Any:
         """Let B ask A for anything; return what A answers."""
         own, other = self.ids
         rpc = self.world.a.agent.rpc
-        incarnation = rpc._receiver_of(own).incarnation
+        incarnation = rpc._get_receiver(own).incarnation
         data, request = seal_request(self.world.b.store.keys()[0], other, own, incarnation, payload)
         answer = self.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])["message"]
         return json.loads(open_answer(base64.b64decode(answer), request))
@@ -182,7 +182,7 @@ class FuzzPair:
     def seal_answer_of_b(self, request: bytes, answer: bytes) -> bytes:
         """Return an answer of B to a request of A."""
         rpc = self.world.b.agent.rpc
-        receiver = rpc._receiver_of(self.ids[1])
+        receiver = rpc._get_receiver(self.ids[1])
         opened = receiver.open_request(request, self.world.b.store.keys())
         return receiver.seal_challenge(opened) if opened.stale else receiver.seal_answer(opened, answer)
 

@@ -1,4 +1,4 @@
-"""A little of the chaos that ``python -m tests.tools.chaos`` makes for hours: a few seeded faults, and every safety holds."""
+"""A short run of the chaos driver: a few seeded faults break no invariant."""
 
 from __future__ import annotations
 

@@ -106,9 +106,9 @@ def statuses() -> Iterator[dict[str, Json]]:
 def await_row(gateway: Gateway, row: Row, statuses: dict[str, Json]) -> None:
     def is_shown() -> bool:
         statuses[str(row)] = gateway.call("status")
-        return not row.differences(statuses[str(row)])
+        return not row.find_differences(statuses[str(row)])
 
-    wait_until(is_shown, lambda: f"{row}: {row.differences(statuses[str(row)])}")
+    wait_until(is_shown, lambda: f"{row}: {row.find_differences(statuses[str(row)])}")
 
 
 @pytest.mark.parametrize("fault", dict.fromkeys(row.fault for row in ROWS))

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from sample_app.demo.forward import Forwarder, Target
-from sample_app.firmware.network import STATED_FILE, Port, ports_from_ip, save_settings
+from sample_app.firmware.network import REQUESTED_FILE, Port, ports_from_ip, save_settings
 from sample_app.lab import Gateway, Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import AGENT_UID, GROUP, WEB_UID
@@ -80,7 +80,7 @@ def test_saved_addresses_survive_a_loss_of_power(machines: Machines) -> None:
 def test_the_firmware_sets_the_addresses_that_the_agent_requests(machines: Machines) -> None:
     gateway = machines.lab.b
     save(gateway, backup0=("10.98.0.2/24",))
-    requested_file = gateway.state / STATED_FILE
+    requested_file = gateway.state / REQUESTED_FILE
     requested_file.write_text(json.dumps({"in_cluster": True, "ports": {"backup0": ["10.98.0.9/24"]}, "replaced": {}}))
     os.chown(requested_file, AGENT_UID, GROUP)
     requested_file.chmod(0o640)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import time
 
-from flask_hsmx_cluster.history.support_file import collect
 from sample_app.lab import Gateway, Lab, Pinger, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S
 

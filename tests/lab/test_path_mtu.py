@@ -118,7 +118,7 @@ def test_a_peer_request_uses_another_link_when_tcp_stalls(lab: Lab, author: str,
 
 
 @pytest.mark.thorough
-def test_settings_that_do_not_arrive_are_an_alarm(lab: Lab) -> None:
+def test_undelivered_settings_raise_an_alarm(lab: Lab) -> None:
     with dropping(lab, "tcp dport 80 meta length > 100", *BOTH_WAYS, "backup-a", "backup-b"):
         assert not edit(lab.a)
         wait_until(lambda: all("settings_undelivered" in alarms(gateway) for gateway in lab.gateways), timeout_s=180)

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.devices import mac_of, ports_now
+from flask_hsmx_cluster.core.heartbeat.devices import get_mac_bytes, ports_now
 from flask_hsmx_cluster.core.heartbeat.reconciler import Reconciler
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
 from flask_hsmx_cluster.core.linux.netlink import KernelRoute, RequestSocket
@@ -43,8 +43,8 @@ class Machine:
         (link,) = json.loads(self.run("ip", "-j", "addr", "show", port))
         return [f"{entry['local']}/{entry['prefixlen']}" for entry in link["addr_info"] if entry["scope"] == "global"]
 
-    def route_to(self, address):
-        return self.requests.route_to(ip_address(address).packed)
+    def look_up_route(self, address):
+        return self.requests.look_up_route(ip_address(address).packed)
 
 
 @pytest.fixture(scope="module")
@@ -126,18 +126,18 @@ def test_guests_have_a_route_without_the_own_address(machine: Machine, network: 
     machine.share(f"{network}1/{length}")
     machine.lease.hold()
     machine.ip(f"addr del {own}")
-    assert machine.route_to(guest).device == machine.port.index
+    assert machine.look_up_route(guest).device == machine.port.index
     machine.ip(f"route del {network}0/{length}")
     machine.lease.renew()
-    assert machine.route_to(guest).device == machine.port.index
+    assert machine.look_up_route(guest).device == machine.port.index
     machine.lease.release()
-    assert machine.route_to(guest).device != machine.port.index
+    assert machine.look_up_route(guest).device != machine.port.index
 
 
 def test_blackhole_routes_and_bridge_ports_are_detected(machine: Machine) -> None:
     machine.ip("route add blackhole 198.51.100.0/24", "link add br0 type bridge", "link set guests master br0")
-    assert machine.route_to("198.51.100.1") == KernelRoute(0)
-    assert machine.route_to("10.0.0.1").local
+    assert machine.look_up_route("198.51.100.1") == KernelRoute(0)
+    assert machine.look_up_route("10.0.0.1").local
     links = machine.requests.carriers()
     assert [links[name].part_of for name in ("guests", "other", "br0")] == ["bridge", "", ""]
 
@@ -151,7 +151,7 @@ def test_a_ping_or_the_portal_answers_a_probe_that_bypasses_the_kernel(lab: Lab,
     macs = []
     for namespace in (lab.b.namespace, lab.client):
         with namespace.entered():
-            macs += [mac_of(port) for port in ports_now() if port.name == "lan0"]
+            macs += [get_mac_bytes(port) for port in ports_now() if port.name == "lan0"]
     question = EchoRequest("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
     with lab.b.namespace.entered(), closing(EchoSocket()) as echo:
         wait_until(lambda: echo.ask(question, insist=True) and echo.answers() == {question.target})

@@ -50,7 +50,7 @@ def users(gateway: Gateway, kind: str) -> list[str]:
 def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
-    with user.acting("anna"):
+    with user.act_as("anna"):
         passive.call("failover")
     assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
 

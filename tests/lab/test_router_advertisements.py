@@ -17,8 +17,8 @@ from flask_hsmx_cluster.core.heartbeat.router_advertiser import INITIAL_INTERVAL
 from flask_hsmx_cluster.core.linux.router_advertisement import (
     Advertisement,
     AdvertisingSocket,
+    derive_link_local,
     encode,
-    virtual_link_local,
 )
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
@@ -53,7 +53,7 @@ def propose(lab: Lab, **changes: object) -> None:
 
 def router(lab: Lab) -> str:
     cluster = lab.a.call("settings")["settings"]["cluster_id"]
-    return str(virtual_link_local(cluster, "lan1").ip)
+    return str(derive_link_local(cluster, "lan1").ip)
 
 
 def default_routes(lab: Lab) -> list[str]:

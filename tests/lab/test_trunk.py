@@ -9,11 +9,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from flask_hsmx_cluster.core.linux.packet_socket import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse
+from flask_hsmx_cluster.core.linux.packet_socket import _FILTER, GROUP_MAC, Frame, HeartbeatFrame, parse_frame
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 
 from ..fuzz.targets.frame import arp
-from ..simulation.kernel import SERVICE_TAG, received, tagged
+from ..simulation.kernel import SERVICE_TAG, add_vlan_tag, received
 from ..support.waiting import within
 from .test_network import inside, wire_of
 
@@ -21,14 +21,14 @@ GUEST = b"\2\0\0\0\0\x77"
 #: How a frame is tagged, and whether it belongs to the port's own network.
 TAGS: dict[str, tuple[Callable[[bytes], bytes], bool]] = {
     "untagged": (lambda frame: frame, True),
-    "VLAN 0": (lambda frame: tagged(frame, 0), True),
-    "a priority alone": (lambda frame: tagged(frame, 0, 7), True),
-    "802.1ad, a priority alone": (lambda frame: tagged(frame, 0, 5, SERVICE_TAG), True),
-    "VLAN 1": (lambda frame: tagged(frame, 1), False),
-    "VLAN 2048 with a priority": (lambda frame: tagged(frame, 2048, 5), False),
-    "802.1ad": (lambda frame: tagged(frame, 100, kind=SERVICE_TAG), False),
-    "QinQ": (lambda frame: tagged(tagged(frame, 7), 100, kind=SERVICE_TAG), False),
-    "a VLAN behind a priority": (lambda frame: tagged(tagged(frame, 100), 0, 5), False),
+    "VLAN 0": (lambda frame: add_vlan_tag(frame, 0), True),
+    "a priority alone": (lambda frame: add_vlan_tag(frame, 0, 7), True),
+    "802.1ad, a priority alone": (lambda frame: add_vlan_tag(frame, 0, 5, SERVICE_TAG), True),
+    "VLAN 1": (lambda frame: add_vlan_tag(frame, 1), False),
+    "VLAN 2048 with a priority": (lambda frame: add_vlan_tag(frame, 2048, 5), False),
+    "802.1ad": (lambda frame: add_vlan_tag(frame, 100, kind=SERVICE_TAG), False),
+    "QinQ": (lambda frame: add_vlan_tag(add_vlan_tag(frame, 7), 100, kind=SERVICE_TAG), False),
+    "a VLAN behind a priority": (lambda frame: add_vlan_tag(add_vlan_tag(frame, 100), 0, 5), False),
 }
 
 
@@ -60,7 +60,7 @@ def neighbour_discovery(kind: int) -> bytes:
 def test_a_port_receives_only_its_own_vlan(lab: Lab, name: str) -> None:
     tag, ours = TAGS[name]
     frames = [arp(GUEST, "10.0.0.77", 1), neighbour_discovery(135), neighbour_discovery(136), heartbeat(b"beat")]
-    expected = [*(map(parse, frames) if ours else ()), HeartbeatFrame(GUEST, b"last")]
+    expected = [*(map(parse_frame, frames) if ours else ()), HeartbeatFrame(GUEST, b"last")]
     heard: list[Frame] = []
 
     def all_heard() -> bool:
@@ -83,7 +83,7 @@ def test_guests_are_served_when_the_active_gateway_loses_the_native_vlan(lab: La
     passive = lab.other(active)
 
     def moved() -> bool:
-        cable.send(tagged(arp(GUEST, "10.100.0.77", 1), 100))
+        cable.send(add_vlan_tag(arp(GUEST, "10.100.0.77", 1), 100))
         return passive.role() == "active"
 
     with cable_to(lab, active.name) as cable, Pinger(lab.client, lab.virtual_ip) as pinger:

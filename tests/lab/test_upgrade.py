@@ -22,7 +22,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 
-from ..compatibility.installation import Installation, releases, take_out
+from ..compatibility.installation import Installation, extract_release, read_releases
 from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
 from .test_notifications import KEY, Monitor
 from .test_restart import service_manager, term
@@ -30,12 +30,12 @@ from .test_restart import service_manager, term
 pytestmark = needs_postgres
 
 
-@pytest.fixture(params=releases())
+@pytest.fixture(params=read_releases())
 def released(request: pytest.FixtureRequest) -> Iterator[Path]:
     """A released version's package and firmware, in a directory that is named for the version."""
     with tempfile.TemporaryDirectory(prefix="upgrade-") as directory:
         os.chmod(directory, 0o755)  # the gateways' users read it
-        yield take_out(releases()[request.param], Path(directory, request.param))
+        yield extract_release(read_releases()[request.param], Path(directory, request.param))
 
 
 @pytest.fixture

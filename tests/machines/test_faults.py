@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility.installation import released_versions, take_out
+from tests.compatibility.installation import extract_release, list_released_commits
 from tests.machines.observation import no_sale_lost
 from tests.machines.pair import Gateway, Pair
 from tests.support.waiting import within
@@ -87,7 +87,7 @@ def on_active(command: str) -> Fault:
 
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        former = take_out(released_versions()[-1], Path(directory, "former"))
+        former = extract_release(list_released_commits()[-1], Path(directory, "former"))
         pair.in_turn("Going back a version", FORMER=pair.put_wheel(source=former))
 
 

@@ -65,10 +65,13 @@ MI = 1024 * 1024
         ),
         ("Replay protection", f"{envelope.MAX_REMEMBERED} requests"),
         ("Pairing", f"{pairing.LIFETIME_S // 60} minutes, {pairing.MAX_SESSIONS} joiners, {pairing.MAX_REQUESTS} "),
-        ("Arbiter answers", f"{etcd.MAX_ANSWER // KI} KiB, {etcd.STEP_S} s per step, {MAX_ENDPOINTS} members"),
+        (
+            "Arbiter answers",
+            f"{etcd.MAX_REPLY_BYTES // KI} KiB, {etcd.STEP_TIMEOUT_S} s per step, {MAX_ENDPOINTS} members",
+        ),
         (
             "Notification answers",
-            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_ANSWER} characters shown, "
+            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_REPLY_BYTES} characters shown, "
             f"{delivery.SOCKET_TIMEOUT_S:.0f} s to connect, {delivery.REPLY_TIMEOUT_S:.0f} s per answer, "
             f"{sender.SEND_TIMEOUT_S - sender.TIMEOUT_MARGIN_S:.0f} s in total "
             f"(tests {delivery.TOTAL_TIMEOUT_S} s), {sending.MAX_MEMORY_BYTES // MI} MiB",
@@ -94,7 +97,10 @@ MI = 1024 * 1024
         ("Changed files", f"{files_config.MAX_PATHS} paths of {files_config.MAX_PATH} characters"),
         ("File copies", f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free. More than {dry_run.MAX_DELETIONS}"),
         ("Replication stream", f"{pgoutput.MAX_COLUMNS} columns, names of {pgoutput.MAX_NAME_LENGTH} bytes"),
-        ("Control socket line", f"{control.MAX_LINE // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s"),
+        (
+            "Control socket line",
+            f"{control.MAX_LINE_LENGTH // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s",
+        ),
         (
             "Control socket load",
             f"{control_server.MAX_CONCURRENT} requests at a time ({control_server.MAX_SLOW_REQUESTS} "
@@ -106,7 +112,7 @@ MI = 1024 * 1024
         (
             "Alias list",
             f"{network_api.MAX_LIST // KI} Ki characters, {alias_import.MAX_LINES:,} lines of "
-            f"{alias_import.MAX_LINE} characters",
+            f"{alias_import.MAX_LINE_LENGTH} characters",
         ),
         ("Typed values", f"address {parsing.MAX_ADDRESS_LENGTH} characters, time {parsing.MAX_TIME_LENGTH} "),
         ("Events per request", f"{handlers.MAX_EVENTS_SIZE:,} characters"),

@@ -87,7 +87,7 @@ def require_passwords(server: PostgresServer) -> None:
         hba.write_text(line + hba.read_text())
 
 
-def make_follower(server: PostgresServer) -> None:
+def create_follower_role(server: PostgresServer) -> None:
     """Create the role with which another server subscribes to this one."""
     require_passwords(server)
     with server.connect() as connection:
@@ -199,4 +199,4 @@ def renew(server: PostgresServer) -> None:
         names = {"database": sql.Identifier(DATABASE), "owner": sql.Identifier(OWNER)}
         connection.execute(sql.SQL("CREATE ROLE {owner} LOGIN").format(**names))
         connection.execute(sql.SQL("CREATE DATABASE {database} OWNER {owner}").format(**names))
-    make_follower(server)
+    create_follower_role(server)

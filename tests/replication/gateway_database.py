@@ -109,7 +109,7 @@ class GatewayDatabase:
         )
         wait_until(lambda: fetch_one(active.connection, streaming, slots) == len(slots))
 
-    def be_synchronous(self) -> None:
+    def enable_synchronous_commits(self) -> None:
         """Make commits wait for the peer."""
         commit_mode.set_standby_name(self.connection, SUBSCRIPTION)
         wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)

@@ -19,7 +19,7 @@ from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
 from .gateways import Gateway, TwoGateways, wait_for
 
 
-class Hosted(TwoGateways):
+class HostSchemaPair(TwoGateways):
     """Gateway ``a`` is active. A gateway that was active stays writable, as in a split-brain.
 
     :param tables: SQL as the app's user; ``before``: as the superuser.
@@ -59,7 +59,7 @@ class Hosted(TwoGateways):
         return fork
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:
-        subscriptions.forget_subscriptions(own.connection)
+        subscriptions.drop_local_subscriptions(own.connection)
         wait_for(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
         with connect(self.conninfo(active)) as peer:
             follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())

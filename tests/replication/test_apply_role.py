@@ -80,7 +80,7 @@ def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[GatewayDatabase
         "SELECT name FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')"
     ).fetchall():
         b.connection.execute(f"ALTER DATABASE {DATABASE} SET {limit} = '50ms'")
-    subscriptions.forget_subscriptions(b.connection)
+    subscriptions.drop_local_subscriptions(b.connection)
     b.follow(a)
     worker = "SELECT pid FROM pg_stat_subscription WHERE subname = %s"
     before = fetch_one(b.connection, worker, SUBSCRIPTION)

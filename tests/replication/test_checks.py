@@ -178,7 +178,7 @@ def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
     subscribed = subscriptions.read_subscribed_tables
 
     def after_leaving(*arguments: Any) -> dict[tuple[str, str], bool]:
-        subscriptions.forget_subscriptions(gateways.b.connection)
+        subscriptions.drop_local_subscriptions(gateways.b.connection)
         return subscribed(*arguments)
 
     monkeypatch.setattr(subscriptions, "read_subscribed_tables", after_leaving)

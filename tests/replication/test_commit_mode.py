@@ -56,7 +56,7 @@ def test_apply_worker_flushes_only_while_commits_are_synchronous(
     build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
     worker = subscriptions.read_subscription_states(b.connection)[0].worker_pid
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     wait_until(lambda: flushes(b) == "on")
     a.connection.execute("SET synchronous_commit = on")
     a.connection.execute("INSERT INTO voucher VALUES (1)")
@@ -74,7 +74,7 @@ def test_flush_control_is_notified_when_commits_become_synchronous(
     monkeypatch.setattr(commit_mode, "SLOW_POLL_INTERVAL_S", 3600.0)
     build_flush_control(b, a).ensure_running()
     wait_until(lambda: flushes(b) == "off")
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     wait_until(lambda: flushes(b) == "on")
 
 
@@ -123,7 +123,7 @@ def test_returning_follower_catches_up_under_continuous_writes(
             return bool(replicator.follower_monitor.poll()["caught_up"])
 
         wait_until(caught_up)
-        a.be_synchronous()
+        a.enable_synchronous_commits()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 1000)
         assert flushes(b) == "on"

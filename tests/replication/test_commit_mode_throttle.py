@@ -241,7 +241,7 @@ def test_slow_follower_catches_up_under_continuous_writes(
         wait_until(caught_up)
         assert max(delays) > 0 == delays[-1]
         assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
-        active.be_synchronous()
+        active.enable_synchronous_commits()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 100)
         assert replicator.follower_monitor.poll()["brake_ms"] == 0, "they go at its pace now"

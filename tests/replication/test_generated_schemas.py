@@ -14,11 +14,11 @@ import pytest
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
-from tests.support.repeats import thorough_after
+from tests.support.repeats import make_seed_params
 
 from .conftest import Pair
 from .gateways import Gateway, wait_for
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 from .schemas import EXTENSIONS, SETTINGS, Schema, Table
 
@@ -49,14 +49,14 @@ def write(gateway: Gateway, schema: Schema) -> None:
             app.execute(schema.write(table, sorted(tag for tag, *_ in shared(gateway, table))).encode())
 
 
-def require_same(gateways: Hosted, schema: Schema) -> None:
+def require_same(gateways: HostSchemaPair, schema: Schema) -> None:
     wait_for(
         lambda: all(shared(gateways.a, table) == shared(gateways.b, table) for table in schema.tables),
         why=lambda: f"{schema.sql}\n{gateways.a.server.log()[-1500:]}\n{gateways.b.server.log()[-1500:]}",
     )
 
 
-def diverge_and_rejoin(gateways: Hosted, schema: Schema, old: Gateway, new: Gateway, strategy: str) -> None:
+def diverge_and_rejoin(gateways: HostSchemaPair, schema: Schema, old: Gateway, new: Gateway, strategy: str) -> None:
     gateways.settle(old, new)
     before = [shared(old, table) for table in schema.tables]
     fork = gateways.promote(new, old)
@@ -80,7 +80,7 @@ def diverge_and_rejoin(gateways: Hosted, schema: Schema, old: Gateway, new: Gate
     assert changed <= {int(row.new_row["tag"]) for row in old.quarantine() if row.new_row}
 
 
-def reapply_quarantines(gateways: Hosted) -> int:
+def reapply_quarantines(gateways: HostSchemaPair) -> int:
     """Reapply the quarantined changes of both gateways; return how many had no conflict."""
     made = 0
     for source in (gateways.a, gateways.b):
@@ -91,7 +91,7 @@ def reapply_quarantines(gateways: Hosted) -> int:
     return made
 
 
-@pytest.mark.parametrize("seed", thorough_after(4, SEEDS))
+@pytest.mark.parametrize("seed", make_seed_params(4, SEEDS))
 def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None:
     schema = Schema(seed)
     for server in (pair.a, pair.b):
@@ -100,12 +100,12 @@ def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None
                 connection.execute(f"ALTER DATABASE hsmx SET {setting}")
             if server is pair.b:  # so that no oid is the same on both
                 connection.execute("CREATE TEMP TABLE shift (id int)")
-    with closing(Hosted(pair, schema.sql, schema.scope, EXTENSIONS)) as gateways:
+    with closing(HostSchemaPair(pair, schema.sql, schema.scope, EXTENSIONS)) as gateways:
         a = gateways.a
         b = gateways.b
         assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
         assert subscriptions.list_pending_statements(a.connection, gateways.scope) == []
-        subscriptions.forget_subscriptions(b.connection)
+        subscriptions.drop_local_subscriptions(b.connection)
         gateways.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         gateways.first_copy(b, a)
         write(a, schema)

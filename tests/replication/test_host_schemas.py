@@ -29,9 +29,9 @@ from flask_hsmx_cluster.replication.storage import schema
 
 from .conftest import Pair
 from .gateways import wait_for
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 
-Host = Callable[..., Hosted]
+Host = Callable[..., HostSchemaPair]
 T = "CREATE TABLE t (id serial PRIMARY KEY, v text);"
 NO_FORK = Fork(2, "0/0", "0/0")
 
@@ -44,7 +44,7 @@ def shared(*names: str, **declared: object) -> Scope:
 def host(pair: Pair) -> Iterator[Host]:
     with ExitStack() as stack:
         yield lambda tables=T, scope=None, before="": stack.enter_context(
-            closing(Hosted(pair, tables, scope or shared("t"), before))
+            closing(HostSchemaPair(pair, tables, scope or shared("t"), before))
         )
 
 
@@ -298,7 +298,7 @@ def test_rows_that_violate_unvalidated_checks_replicate_in_a_hardened_database(h
 )
 def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: str) -> None:
     gateways = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
-    subscriptions.forget_subscriptions(gateways.b.connection)
+    subscriptions.drop_local_subscriptions(gateways.b.connection)
     commit_mode.set_standby_name(gateways.a.connection, SUBSCRIPTION)
     wait_for(lambda: gateways.app(gateways.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
     gateways.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby

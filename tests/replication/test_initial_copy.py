@@ -30,7 +30,7 @@ def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateway
     monkeypatch.setattr(initial_copy, "RANGE_PAGES", 2)
     monkeypatch.setattr(initial_copy, "REINDEX_PAGES", 0)
     gateways = TwoGateways(pair)
-    subscriptions.forget_subscriptions(gateways.b.connection)
+    subscriptions.drop_local_subscriptions(gateways.b.connection)
     for gateway in (gateways.a, gateways.b):
         gateway.execute(f"""
             INSERT INTO voucher SELECT n, '{gateway.name}' || n, n FROM generate_series(1, 3000) n;

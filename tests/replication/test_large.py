@@ -28,7 +28,7 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     )
     a.promote(1)
     b.follow(a, PEER_ROLE)
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     yield a, b
     commit_mode.set_standby_name(a.connection, "")
     a.close()

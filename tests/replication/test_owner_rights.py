@@ -28,7 +28,7 @@ from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_CO
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 
 #: A spy function: it tries to regain the session's rights, and logs which role runs it. The log survives a rollback.
 SPY = """
@@ -108,7 +108,7 @@ class HostCodeLog:
 
 def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pair: Pair) -> None:
     spied = HostCodeLog(pair)
-    with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as gateways:
+    with closing(HostSchemaPair(pair, EVERY_KIND + VERSIONS, SCOPE)) as gateways:
         a = gateways.a
         b = gateways.b
         gateways.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
@@ -164,7 +164,7 @@ def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pa
 @pytest.mark.thorough
 def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -> None:
     spied = HostCodeLog(pair)
-    with closing(Hosted(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
+    with closing(HostSchemaPair(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
         gateways.renew(SCOPE)
         spied.kinds()
         with connect(gateways.conninfo(gateways.a)) as peer:
@@ -176,7 +176,7 @@ def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -
 def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migration(pair: Pair) -> None:
     tables = """CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2);
                 ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
-    with closing(Hosted(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
+    with closing(HostSchemaPair(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
         gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
         assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
         gateways.rejoin(gateways.b, gateways.a, Fork(2, "0/0", "0/0"))

@@ -8,7 +8,7 @@ from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 
 from .conftest import Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 from .test_owner_rights import EVERY_KIND, SCOPE, HostCodeLog
 
@@ -27,7 +27,7 @@ CREATE CONSTRAINT TRIGGER later AFTER INSERT ON sale INITIALLY DEFERRED
 
 def test_host_code_never_runs_as_superuser_during_reapply(pair: Pair) -> None:
     spied = HostCodeLog(pair)
-    with closing(Hosted(pair, EVERY_KIND + CHECKING, SCOPE)) as both:
+    with closing(HostSchemaPair(pair, EVERY_KIND + CHECKING, SCOPE)) as both:
         a = both.a
         b = both.b
         both.settle(a, b)

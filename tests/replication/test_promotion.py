@@ -266,7 +266,7 @@ def test_demotion_does_not_acknowledge_commits_waiting_for_a_dead_peer(
     following: tuple[GatewayDatabase, GatewayDatabase], timeout_s: float
 ) -> None:
     a, b = following
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     b.server.kill()
     outcomes: list[object] = []
     waiting = [commit_in_background(a, outcomes) for _ in range(4)]
@@ -298,12 +298,12 @@ def test_only_the_active_gateway_has_a_synchronous_standby_name(
     following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a, b = following
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     assert commit_mode.read_configured_standby_name(b.connection) == ""
     draw_numbers(a)
     hand_over(a, b, 2)
     assert commit_mode.read_configured_standby_name(a.connection) == ""
-    b.be_synchronous()
+    b.enable_synchronous_commits()
     draw_numbers(b)
     assert commit_mode.read_configured_standby_name(a.connection) == ""
 
@@ -325,7 +325,7 @@ def test_contents_are_equal_after_each_handover(following: tuple[GatewayDatabase
     active, passive = following
     drawn = []
     for term in range(2, 8):
-        active.be_synchronous()
+        active.enable_synchronous_commits()
         drawn.append(draw_numbers(active, times=2))
         with connect_as_host(active) as connection:
             connection.execute("INSERT INTO bulk VALUES (%s, 'x')", (term,))

@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 
 SEEDS = int(os.environ.get("HSMX_QUARANTINE_SEEDS", "10"))
@@ -108,7 +108,7 @@ def test_reapplied_transactions_match_a_reference_database(pair: Pair, seed: int
     with pair.b.connect() as admin:
         admin.execute("CREATE DATABASE reference")
     with (
-        closing(Hosted(pair, TABLES, SCOPE)) as two,
+        closing(HostSchemaPair(pair, TABLES, SCOPE)) as two,
         pair.a.connect(user=OWNER) as a,
         pair.b.connect(user=OWNER) as b,
         pair.b.connect(dbname="reference") as reference,

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.replication.storage.quarantine_filter import RETENTION_D
 
 from ..support.waiting import within
 from .conftest import OWNER, Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 
 TABLES = """
@@ -60,10 +60,10 @@ SCOPE = Scope((*(TableScope("public", name, "shared") for name in SHARED), Table
 TOP_UP = "UPDATE room SET cents = cents + 10 WHERE id = 1"
 CATALOG = "SELECT t::text FROM pg_trigger t UNION ALL SELECT concat(oid, ev_enabled) FROM pg_rewrite ORDER BY 1"
 
-Split = Callable[..., tuple[Hosted, Quarantine]]
+Split = Callable[..., tuple[HostSchemaPair, Quarantine]]
 
 
-def contents(two: Hosted, name: str) -> dict[str, list[tuple[str]]]:
+def contents(two: HostSchemaPair, name: str) -> dict[str, list[tuple[str]]]:
     gateway = getattr(two, name)
     return {table: gateway.execute(f"SELECT t::text FROM {table} t ORDER BY 1") for table in (*SHARED, "journal")}
 
@@ -72,11 +72,11 @@ def contents(two: Hosted, name: str) -> dict[str, list[tuple[str]]]:
 def split(pair: Pair) -> Iterator[Split]:
     """Return a function that commits transactions on both gateways, and then rejoins ``a`` to ``b``."""
     with ExitStack() as stack:
-        two = stack.enter_context(closing(Hosted(pair, TABLES, SCOPE)))
+        two = stack.enter_context(closing(HostSchemaPair(pair, TABLES, SCOPE)))
         two.app(two.a, ROWS)
         two.settle(two.a, two.b)
 
-        def run(lost: list[str], written: list[str], before_resync: Callable[[Hosted], object] = id) -> object:
+        def run(lost: list[str], written: list[str], before_resync: Callable[[HostSchemaPair], object] = id) -> object:
             fork = two.promote(two.b, two.a)
             for gateway, transactions in ((two.a, lost), (two.b, written)):
                 for transaction in transactions:
@@ -224,7 +224,7 @@ def test_deleting_earlier_changes_of_a_row_does_not_affect_reapplying_later_ones
 def test_balance_raised_on_both_gateways_is_a_conflict_after_a_lost_slot(
     split: Split, without_slots: str, applied: int
 ) -> None:
-    def lose_slots(two: Hosted) -> None:
+    def lose_slots(two: HostSchemaPair) -> None:
         for name in without_slots:
             subscriptions.drop_all_slots(getattr(two, name).connection)
 

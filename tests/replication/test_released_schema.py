@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import stream_rows
 
-from ..compatibility.installation import releases, take_out
+from ..compatibility.installation import extract_release, read_releases
 from .conftest import Pair
 from .gateway_database import NODE_IDS, GatewayDatabase
 
@@ -63,9 +63,9 @@ SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
 """
 
 
-@pytest.mark.parametrize("version", releases())
+@pytest.mark.parametrize("version", read_releases())
 def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair, tmp_path: Path) -> None:
-    released = take_out(releases()[version], tmp_path / "released")
+    released = extract_release(read_releases()[version], tmp_path / "released")
 
     def prepare() -> None:
         environment = {**os.environ, "PYTHONPATH": str(released)}

@@ -17,7 +17,7 @@ from sqlalchemy.orm import Session
 from flask_hsmx_cluster.replication.postgres import owner_rights
 from flask_hsmx_cluster.replication.scope.declare import read_scope
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
-from sample_app.firmware.demo_data import demo_rows
+from sample_app.firmware.demo_data import make_demo_rows
 from sample_app.firmware.models import Base
 from sample_app.lab.postgres import PostgresServer
 
@@ -59,7 +59,7 @@ def prepare(server: PostgresServer, gateway: str) -> Scope:
     with engine.begin() as connection:
         Base.metadata.create_all(connection)
     with Session(engine) as session:
-        session.add_all(demo_rows(gateway, DAY))
+        session.add_all(make_demo_rows(gateway, DAY))
         session.commit()
     engine.dispose()
     with server.connect() as plain:

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.replication.prepare import requirements, table_checks
 from flask_hsmx_cluster.replication.scope.declare import read_scope
 
 from .conftest import Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 
 TABLES = """
 CREATE SCHEMA dhcp;
@@ -57,7 +57,7 @@ def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) 
     declared = read_scope(metadata).scope
     with connect(pair.a.dsn) as connection:
         assert list_still_shared(connection, declared, "a", "b") == []
-    with closing(Hosted(pair, TABLES, declared.with_formerly_shared({"public.licenses"}))) as gateways:
+    with closing(HostSchemaPair(pair, TABLES, declared.with_formerly_shared({"public.licenses"}))) as gateways:
         connection = gateways.b.connection
         assert list_still_shared(connection, declared, gateways.b.id, "c" * 32) == []
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.replication.storage import long_values, publication_chec
 
 from .conftest import OWNER, Pair
 from .gateways import Gateway, wait_for
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 
 TABLES = """
 CREATE TABLE voucher (code text PRIMARY KEY, minutes int);
@@ -47,8 +47,8 @@ thorough = pytest.mark.thorough
 
 
 @pytest.fixture
-def gateways(pair: Pair) -> Iterator[Hosted]:
-    gateways = Hosted(pair, TABLES, SCOPE)
+def gateways(pair: Pair) -> Iterator[HostSchemaPair]:
+    gateways = HostSchemaPair(pair, TABLES, SCOPE)
     gateways.app(gateways.a, "INSERT INTO voucher VALUES ('old', 1), ('stays', 1); INSERT INTO tag VALUES ('x'), ('x')")
     gateways.settle(gateways.a, gateways.b)
     yield gateways
@@ -59,7 +59,7 @@ def read_fork(active: Gateway) -> Fork:
     return Fork(2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0])
 
 
-def stop_streams(gateways: Hosted) -> None:
+def stop_streams(gateways: HostSchemaPair) -> None:
     subscriptions.disable(gateways.b.connection)
     wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
 
@@ -68,7 +68,7 @@ def drop_slot(gateway: Gateway, reader: Gateway) -> None:
     gateway.execute("SELECT pg_drop_replication_slot(%s)", subscriptions.get_slot_name(SUBSCRIPTION, reader.id))
 
 
-def assert_in_sync(gateways: Hosted) -> None:
+def assert_in_sync(gateways: HostSchemaPair) -> None:
     """Assert that gateway ``b`` has the data of ``a``, and nothing in quarantine."""
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
@@ -78,7 +78,7 @@ def assert_in_sync(gateways: Hosted) -> None:
 # -- observation -----------------------------------------------------------------------------------------------------
 
 
-def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gateways: Hosted) -> None:
+def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gateways: HostSchemaPair) -> None:
     peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
     monitor = StreamMonitor()
@@ -110,7 +110,7 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gat
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
 
-def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: Hosted) -> None:
+def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: HostSchemaPair) -> None:
     peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator = Replicator()
     replicator._setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
@@ -126,7 +126,7 @@ def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: Host
 # -- long values -----------------------------------------------------------------------------------------------------
 
 
-def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: Hosted) -> None:
+def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: HostSchemaPair) -> None:
     gateways.app(
         gateways.a,
         f"""INSERT INTO port VALUES ('wan', 'eth2', {LONG}), ('wan', 'by trigger', {LONG});
@@ -156,14 +156,14 @@ def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: Hoste
         ),
     ],
 )
-def test_long_value_trigger_is_restored(gateways: Hosted, statement: str) -> None:
+def test_long_value_trigger_is_restored(gateways: HostSchemaPair, statement: str) -> None:
     gateways.a.execute(statement)
     assert len(subscriptions.list_pending_statements(gateways.a.connection, gateways.scope)) == 1
     gateways.renew(SCOPE)
     assert subscriptions.list_pending_statements(gateways.a.connection, gateways.scope) == []
 
 
-def test_leftover_long_value_trigger_does_not_block_updates(gateways: Hosted) -> None:
+def test_leftover_long_value_trigger_does_not_block_updates(gateways: HostSchemaPair) -> None:
     gateways.app(gateways.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
     gateways.a.execute(
         f"CREATE TRIGGER {long_values.TRIGGER} BEFORE UPDATE ON former FOR EACH ROW "
@@ -181,7 +181,7 @@ def deletions(gateway: Gateway) -> list[tuple[object, object]]:
     return [(row.key, row.old_row) for row in gateway.quarantine() if row.operation == "delete"]
 
 
-def delete_without_a_slot(gateways: Hosted) -> Fork:
+def delete_without_a_slot(gateways: HostSchemaPair) -> Fork:
     """Gateway ``a`` deletes rows and loses its slot. Gateway ``b`` takes over and creates other rows."""
     stop_streams(gateways)
     gateways.app(gateways.a, "DELETE FROM voucher WHERE code = 'old'; DELETE FROM tag WHERE ctid = '(0,1)'")
@@ -192,14 +192,14 @@ def delete_without_a_slot(gateways: Hosted) -> Fork:
     return fork
 
 
-def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_are_not(gateways: Hosted) -> None:
+def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_are_not(gateways: HostSchemaPair) -> None:
     gateways.rejoin(gateways.a, gateways.b, delete_without_a_slot(gateways))
     assert deletions(gateways.a) == [({"name": "x"}, {"name": "x"}), ({"code": "old"}, {"code": "old", "minutes": "1"})]
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
 @thorough
-def test_quarantined_deletions_have_no_old_row_if_both_slots_are_lost(gateways: Hosted) -> None:
+def test_quarantined_deletions_have_no_old_row_if_both_slots_are_lost(gateways: HostSchemaPair) -> None:
     fork = delete_without_a_slot(gateways)
     drop_slot(gateways.b, gateways.a)
     gateways.rejoin(gateways.a, gateways.b, fork)
@@ -209,7 +209,7 @@ def test_quarantined_deletions_have_no_old_row_if_both_slots_are_lost(gateways: 
 
 @pytest.mark.parametrize("promoted", [False, True])
 def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_promotion(
-    gateways: Hosted, promoted: bool
+    gateways: HostSchemaPair, promoted: bool
 ) -> None:
     subscriptions.pause(gateways.b.connection)
     stop_streams(gateways)
@@ -226,7 +226,7 @@ def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_prom
         assert_in_sync(gateways)
 
 
-def test_a_slot_that_was_dropped_is_not_silently_created_again(gateways: Hosted) -> None:
+def test_a_slot_that_was_dropped_is_not_silently_created_again(gateways: HostSchemaPair) -> None:
     stop_streams(gateways)
     drop_slot(gateways.a, gateways.b)
     gateways.a.execute("UPDATE hsmx_cluster.node SET joined_system = '1'")
@@ -251,7 +251,7 @@ WRITES = "INSERT INTO log VALUES (1); DELETE FROM voucher WHERE code = 'old'; IN
     ],
 )
 def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
-    gateways: Hosted, change: str, undo: str, publication: str
+    gateways: HostSchemaPair, change: str, undo: str, publication: str
 ) -> None:
     gateways.a.execute(change.format(publication))
     gateways.app(gateways.a, WRITES)
@@ -265,7 +265,7 @@ def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
     assert_in_sync(gateways)
 
 
-def test_tables_digest_changes_with_the_schema_but_not_with_rows(gateways: Hosted) -> None:
+def test_tables_digest_changes_with_the_schema_but_not_with_rows(gateways: HostSchemaPair) -> None:
     digests = [publication_checks.read_tables_digest(gateways.a.connection)]
     for statement in (
         "TRUNCATE log; ANALYZE",
@@ -279,7 +279,7 @@ def test_tables_digest_changes_with_the_schema_but_not_with_rows(gateways: Hoste
     assert len(set(digests)) == 4
 
 
-def test_migrations_do_not_count_as_altered_publications(gateways: Hosted) -> None:
+def test_migrations_do_not_count_as_altered_publications(gateways: HostSchemaPair) -> None:
     gateways.migrate("ALTER TABLE port ADD note text; ALTER TABLE port ALTER rules TYPE varchar; DROP TABLE tag")
     gateways.migrate("ALTER TABLE voucher ADD note text; ALTER TABLE route RENAME rules TO text")
     gateways.a.execute("ALTER TABLE port DISABLE TRIGGER ALL; ALTER TABLE route DISABLE TRIGGER ALL")
@@ -289,7 +289,7 @@ def test_migrations_do_not_count_as_altered_publications(gateways: Hosted) -> No
 
 @pytest.mark.parametrize("downgraded", [True, False])
 def test_recreated_publications_drop_the_slots_unless_an_older_version_has_run(
-    gateways: Hosted, downgraded: bool, monkeypatch: pytest.MonkeyPatch
+    gateways: HostSchemaPair, downgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection = gateways.a.connection
     if downgraded:
@@ -304,7 +304,7 @@ def test_recreated_publications_drop_the_slots_unless_an_older_version_has_run(
     )
 
 
-def test_altered_publication_is_still_detected_after_a_migration(gateways: Hosted) -> None:
+def test_altered_publication_is_still_detected_after_a_migration(gateways: HostSchemaPair) -> None:
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows DROP TABLE route")
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster_rows ADD TABLE route WHERE (kind <> 'wan')")
     gateways.migrate("ALTER TABLE route ADD note text")
@@ -319,7 +319,9 @@ def test_altered_publication_is_still_detected_after_a_migration(gateways: Hoste
         pytest.param("DROP SUBSCRIPTION hsmx_cluster", marks=thorough),
     ],
 )
-def test_a_changed_subscription_is_restored_without_quarantining_old_rows(gateways: Hosted, change: str) -> None:
+def test_a_changed_subscription_is_restored_without_quarantining_old_rows(
+    gateways: HostSchemaPair, change: str
+) -> None:
     gateways.b.connection.execute(change.encode())
     gateways.app(gateways.a, WRITES)
     gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a))
@@ -333,7 +335,7 @@ def test_a_changed_subscription_is_restored_without_quarantining_old_rows(gatewa
 
 
 @pytest.mark.parametrize("tables", ["ALL TABLES", pytest.param("TABLES IN SCHEMA hsmx_cluster", marks=thorough)])
-def test_publication_for_all_tables_does_not_block_a_resync(gateways: Hosted, tables: str) -> None:
+def test_publication_for_all_tables_does_not_block_a_resync(gateways: HostSchemaPair, tables: str) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(f"CREATE PUBLICATION reporting FOR {tables}")
         assert list(publication_checks.check_foreign_publications(gateway.connection)) == []
@@ -344,7 +346,7 @@ def test_publication_for_all_tables_does_not_block_a_resync(gateways: Hosted, ta
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_foreign_publication_that_breaks_writes_is_reported_and_loses_cluster_tables(gateways: Hosted) -> None:
+def test_foreign_publication_that_breaks_writes_is_reported_and_loses_cluster_tables(gateways: HostSchemaPair) -> None:
     gateways.b.execute(
         """CREATE PUBLICATION by_key FOR TABLE voucher WHERE (code > 'a'), licence;
         CREATE PUBLICATION inserts FOR TABLE log WHERE (id > 0) WITH (publish = 'insert')"""

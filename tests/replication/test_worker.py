@@ -187,7 +187,7 @@ def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> No
         b.follow(a)
         subscriptions.drop_all_slots(a.connection)
         assert slots(a) == []
-        subscriptions.forget_subscriptions(b.connection)
+        subscriptions.drop_local_subscriptions(b.connection)
         subscriptions.create_slots(a.connection, SCOPE, a.peer_id)
     a.close()
     b.close()
@@ -290,7 +290,7 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     before = slots(a), slots(b)
     replicator = Replicator()
     replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))

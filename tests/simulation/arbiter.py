@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from flask_hsmx_cluster.arbiter.etcd import STEP_S
+from flask_hsmx_cluster.arbiter.etcd import STEP_TIMEOUT_S
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, Plan, Timing
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ARBITER_REPLIES, ArbiterClient
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
@@ -16,7 +16,7 @@ from .world import ALL_PATHS, TIMING, World
 #: The steps of a request: connection, lease and key. Each step times out after ``STEP_S``.
 STEPS = 3
 #: The time to try three etcd members in turn when none answers, s.
-VAIN_S = 3 * STEP_S
+VAIN_S = 3 * STEP_TIMEOUT_S
 #: The usual time from a request to its reply, s.
 ROUND_TRIP_S = 0.004
 
@@ -159,11 +159,11 @@ class ArbiterWorld(World):
 
     def is_arbiter_reachable(self, name: str) -> bool:
         """Return whether a gateway's request would get a reply now, however late."""
-        return self.reaches[name] and not (self.away or self.refuses) and self.delay_s <= STEPS * STEP_S
+        return self.reaches[name] and not (self.away or self.refuses) and self.delay_s <= STEPS * STEP_TIMEOUT_S
 
     def is_arbiter_responsive(self) -> bool:
         """Return whether both gateways get a timely reply from the arbiter."""
-        is_fast = self.delay_s < STEP_S
+        is_fast = self.delay_s < STEP_TIMEOUT_S
         return is_fast and all(self.is_arbiter_reachable(name) and link.runs for name, link in self.links.items())
 
     def plan(self, name: str) -> Plan:

@@ -83,16 +83,16 @@ class SimulatedWriter:
         self._kept: dict[str, Callable[[], Any]] = {}
         self._jobs: deque[Callable[[], Any]] = deque()
 
-    def do(self, job: Callable[[], Any]) -> None:
+    def submit(self, job: Callable[[], Any]) -> None:
         if self.machine.trap is not None:
             self.machine.trap()
         self._jobs.append(job)
         if len(self._jobs) == 1:
             self.machine.world.at(self.delay_s, self._write, self._jobs)
 
-    def keep(self, name: str, job: Callable[[], Any]) -> None:
+    def submit_with_retry(self, name: str, job: Callable[[], Any]) -> None:
         self._kept[name] = job
-        self.do(lambda: self._try_durable_write(name))
+        self.submit(lambda: self._try_durable_write(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
         """Write an event-log entry. No decision depends on it."""

@@ -105,7 +105,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The write lease ends first, and waiting commits are aborted. Only then is anything changed that would let "
         "them complete.",
         (
-            "replication/test_promotion.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
+            "replication/test_promotion.py::test_demotion_does_not_acknowledge_commits_waiting_for_a_dead_peer",
             f"{_DATA}::test_handover_stops_writes_first",
             "lab/test_data.py::test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice",
             f"{_CASES}::test_waiting_commit_fails_when_the_gateway_is_demoted",
@@ -123,7 +123,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "replication/test_timelines.py::test_wal_grown_past_the_received_position_still_reveals_the_rollback",
             "replication/test_timelines.py::test_restored_passive_gateway_is_compared",
             "replication/test_timelines.py::test_restored_gateway_that_became_active_forces_a_comparison",
-            "replication/test_rejoin.py::test_a_gateway_that_went_back_in_time_is_compared",
+            "replication/test_rejoin.py::test_rejoin_compares_a_gateway_restored_to_older_data",
             "lab/test_data_faults.py::test_a_database_restored_to_an_earlier_state_is_resynchronised",
         ),
         ("restore_database",),
@@ -280,7 +280,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A gateway's identity is bound to its machine, so a copy starts outside any cluster. Another machine that "
         "proves the same identity raises an alarm, and this gateway does not take over while that machine is running.",
         (
-            "unit/node/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
+            "unit/node/test_api.py::test_cloned_gateway_is_excluded_with_an_alarm",
             "unit/heartbeat/test_datagram.py::test_clones_detect_each_other",
             f"{_CLONES}::test_claim_waits_until_the_clone_is_gone",
             f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
@@ -369,10 +369,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A code is valid for minutes, has 95 random bits, and is not invalidated by wrong attempts. An eavesdropper "
         "learns nothing, even with later knowledge of the code.",
         (
-            "unit/membership/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
-            "unit/membership/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
-            "unit/membership/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
-            "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
+            "unit/membership/test_pairing.py::test_wrong_codes_reveal_nothing_are_reported_once_and_leave_the_code_valid",
+            "unit/membership/test_pairing.py::test_a_man_in_the_middle_with_substituted_keys_is_refused",
+            "unit/membership/test_pairing.py::test_a_recorded_exchange_cannot_be_decrypted_with_the_code_later",
+            "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_without_side_effects",
         ),
         not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
         not_in_chaos="its pair is formed before it begins, and stays one",
@@ -399,7 +399,7 @@ HARD_CASES: tuple[HardCase, ...] = (
         (
             "replication/test_access.py::test_peer_role_is_refused_from_other_clients",
             "replication/test_apply_role.py::test_apply_role_has_no_other_privileges",
-            "replication/test_checks.py::test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding",
+            "replication/test_checks.py::test_lost_primary_key_requests_renewal_and_unknown_trigger_is_reported",
         ),
         not_simulated="the simulator's databases have no roles, addresses or certificates",
         not_in_chaos=_ATTACK,

@@ -36,7 +36,7 @@ def _slot_s(timeout_s: float, hz: int) -> float:
     return ticks / hz
 
 
-def tagged(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
+def add_vlan_tag(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
     """Return the frame with an additional outer VLAN tag."""
     return frame[:12] + kind + (priority << 13 | vlan).to_bytes(2, "big") + frame[12:]
 

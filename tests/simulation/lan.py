@@ -7,9 +7,16 @@ from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
 from flask_hsmx_cluster.core.linux.frames import Frames
-from flask_hsmx_cluster.core.linux.packet_socket import _FILTER, AddressClaim, Frame, HeartbeatFrame, OtherFrame, parse
+from flask_hsmx_cluster.core.linux.packet_socket import (
+    _FILTER,
+    AddressClaim,
+    Frame,
+    HeartbeatFrame,
+    OtherFrame,
+    parse_frame,
+)
 
-from .kernel import SERVICE_TAG, received, tagged
+from .kernel import SERVICE_TAG, add_vlan_tag, received
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -40,8 +47,8 @@ def build_arp_probe(mac: bytes) -> bytes:
 
 #: The frames that hosts in a trunk's other VLANs send.
 TAGGED = (
-    tagged(build_arp_probe(b"\xc2\0\0\0\0\1"), 100),
-    tagged(build_arp_probe(b"\xc2\0\0\0\0\2"), 200, 5, SERVICE_TAG),
+    add_vlan_tag(build_arp_probe(b"\xc2\0\0\0\0\1"), 100),
+    add_vlan_tag(build_arp_probe(b"\xc2\0\0\0\0\2"), 200, 5, SERVICE_TAG),
 )
 
 
@@ -147,7 +154,7 @@ class Lan:
 
     def enable_trunk(self) -> None:
         """Put other VLANs on both cables from now on. The shipped socket filter decides what the agents hear of it."""
-        for frame in filter(None, (parse(received(_FILTER, data)) for data in TAGGED)):
+        for frame in filter(None, (parse_frame(received(_FILTER, data)) for data in TAGGED)):
             for machine in self.world.machines.values():
                 if self.can_receive(machine) or (machine.name in self.tagged_only and machine.carrier["lan0"]):
                     self.world.at(FRAME_S, machine.receive_frame, frame)

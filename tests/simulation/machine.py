@@ -393,7 +393,7 @@ class Machine:
         """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
         return bool(self.own_address) or (self.leased_route and self.holds_address())
 
-    def route_to(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
+    def look_up_route(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
         return SimpleNamespace(
             device=DEVICE if ip_address(address) in GUESTS and self.has_guest_route() else 0, local=False
         )

@@ -8,7 +8,7 @@ from functools import cache
 from ipaddress import ip_interface, ip_network
 
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, SharedAddress, place_on_port
-from flask_hsmx_cluster.core.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
+from flask_hsmx_cluster.core.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, parse_attributes
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 
 DEVICE = 1
@@ -47,7 +47,7 @@ class _Netlink:
             if kind == RTM_NEWADDR:
                 self.routed |= prefixlen == GUESTS.prefixlen
             elif kind == RTM_NEWROUTE:
-                attrs = attributes(memoryview(message)[28:])
+                attrs = parse_attributes(memoryview(message)[28:])
                 on_device = attrs[_RTA_OIF] == struct.pack("=I", DEVICE)
                 self.routed |= on_device and ip_network((attrs[_RTA_DST], prefixlen)) == GUESTS
         return {}

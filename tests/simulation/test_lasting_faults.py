@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.decision.bounds import Site, bound
 from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
 from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
-from tests.support.repeats import thorough_after
+from tests.support.repeats import make_seed_params
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
 from .test_restart_and_preference import form_cluster
@@ -40,7 +40,7 @@ ACQUAINTED_S = LEARNING_PERIOD_S + 5
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
-@pytest.mark.parametrize("seed", thorough_after(10, range(80)))
+@pytest.mark.parametrize("seed", make_seed_params(10, range(80)))
 def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
     data = dice.random() < 0.5

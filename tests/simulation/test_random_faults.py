@@ -6,7 +6,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason
-from tests.support.repeats import thorough_after
+from tests.support.repeats import make_seed_params
 
 from .world import World, active
 
@@ -57,7 +57,7 @@ def repair_all_faults(world: World) -> None:
             world.set_carrier(name, "lan0", True)
 
 
-@pytest.mark.parametrize("seed", thorough_after(30, range(100)))
+@pytest.mark.parametrize("seed", make_seed_params(30, range(100)))
 def test_random_faults_end_with_one_active_gateway(seed: int) -> None:
     world = World(seed)
     world.form()

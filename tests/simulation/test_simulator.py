@@ -9,7 +9,7 @@ import pytest
 
 from tests.bench.results import Results
 from tests.bench.simulation import measure
-from tests.support.repeats import thorough_after
+from tests.support.repeats import make_seed_params
 
 from . import __main__ as command_line
 from . import hours as hours_module
@@ -28,7 +28,7 @@ SEEDS = range(1, 41)
 MINUTES = 10.0
 
 
-@pytest.mark.parametrize("seed", thorough_after(2, SEEDS))
+@pytest.mark.parametrize("seed", make_seed_params(2, SEEDS))
 def test_random_run_violates_no_invariant(seed: int) -> None:
     case = Case.from_seed(seed, MINUTES, 100).with_drawn_faults()
     assert case.faults is not None
@@ -39,14 +39,14 @@ def test_random_run_violates_no_invariant(seed: int) -> None:
     assert outcome.effects > 1000
 
 
-@pytest.mark.parametrize("seed", thorough_after(1, range(1001, 1004)))
+@pytest.mark.parametrize("seed", make_seed_params(1, range(1001, 1004)))
 @pytest.mark.parametrize("heartbeat_ms", [200, 500, 1000])
 def test_random_run_with_slower_heartbeats_violates_no_invariant(heartbeat_ms: int, seed: int) -> None:
     outcome = run(Case.from_seed(seed, MINUTES, heartbeat_ms))
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
-@pytest.mark.parametrize("seed", thorough_after(1, range(1, 4)))
+@pytest.mark.parametrize("seed", make_seed_params(1, range(1, 4)))
 @pytest.mark.parametrize("arbiter", ["asked", "required"])
 def test_random_run_with_an_arbiter_violates_no_invariant(arbiter: str, seed: int) -> None:
     outcome = run(Case.from_seed(seed, MINUTES, 0, arbiter))
@@ -65,7 +65,7 @@ def test_regression_corpus_violates_no_invariant(path: Path) -> None:
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
-@pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
+@pytest.mark.parametrize("seed", make_seed_params(1, [1, 2]))
 def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
     case = Case.from_seed(seed, 3.0, 100)
     first = run(case)
@@ -75,7 +75,7 @@ def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
     assert first.digest != run(Case.from_seed(seed + 1, 3.0, 100)).digest
 
 
-@pytest.mark.parametrize("seed", thorough_after(1, [1, 2]))
+@pytest.mark.parametrize("seed", make_seed_params(1, [1, 2]))
 def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
     case = Case.from_seed(seed, 3.0, 100).with_drawn_faults()
     assert case.faults is not None

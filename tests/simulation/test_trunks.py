@@ -7,7 +7,7 @@ import pytest
 from flask_hsmx_cluster.core.linux.packet_socket import _FILTER
 
 from .faults import Fault, inject
-from .kernel import received, tagged
+from .kernel import add_vlan_tag, received
 from .lan import ELSEWHERE_MAC, build_arp_probe
 from .test_lasting_faults import ACQUAINTED_S, DEAD_LAN_S
 from .world import World
@@ -28,4 +28,4 @@ def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken:
 def test_vlan_port_receives_its_own_vlan_but_no_nested_one() -> None:
     frame = build_arp_probe(ELSEWHERE_MAC)
     assert received(_FILTER, frame, former_tag=100) == frame
-    assert not received(_FILTER, tagged(frame, 7), former_tag=100)
+    assert not received(_FILTER, add_vlan_tag(frame, 7), former_tag=100)

@@ -30,19 +30,21 @@ class Row:
     def __str__(self) -> str:
         return f"{self.fault}: page of {self.gateway}"
 
-    def differences(self, status: Json) -> list[str]:
+    def find_differences(self, status: Json) -> list[str]:
         """Return how a status differs from this row."""
-        causes = {alarm["key"] for alarm in alarms.root_causes(status["alarms"])}
+        causes = {alarm["key"] for alarm in alarms.select_root_causes(status["alarms"])}
         folded = {alarm["key"] for alarm in status["alarms"]} - causes
         button = words.describe_step(status["next_step"], status).removesuffix(" …")
-        differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
-        differences += [f"lacks {glob}" for glob in self.alarms if not any(fnmatchcase(key, glob) for key in causes)]
-        differences += [f"does not fold {key}" for key in self.folded if key not in folded]
+        find_differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
+        find_differences += [
+            f"lacks {glob}" for glob in self.alarms if not any(fnmatchcase(key, glob) for key in causes)
+        ]
+        find_differences += [f"does not fold {key}" for key in self.folded if key not in folded]
         if words.describe_headline(status) != self.headline:
-            differences.append(f"says {words.describe_headline(status)}")
+            find_differences.append(f"says {words.describe_headline(status)}")
         if button != self.button:
-            differences.append(f"advises {button}")
-        return differences
+            find_differences.append(f"advises {button}")
+        return find_differences
 
 
 def read_rows() -> list[Row]:

@@ -7,6 +7,6 @@ from collections.abc import Sequence
 import pytest
 
 
-def thorough_after(count: int, seeds: Sequence[int]) -> list[object]:
+def make_seed_params(count: int, seeds: Sequence[int]) -> list[object]:
     """Return seeds as test parameters. All but the first few have the mark ``thorough``."""
     return [*seeds[:count], *(pytest.param(seed, marks=pytest.mark.thorough) for seed in seeds[count:])]

@@ -12,10 +12,11 @@ from babel.messages.pofile import write_po
 from jinja2 import Environment
 from jinja2.ext import extract_from_ast
 
+import flask_hsmx_cluster
 from flask_hsmx_cluster.core.i18n.translations import LANGUAGES
 from flask_hsmx_cluster.core.i18n.translations.catalog import FOLDER, messages
 
-PACKAGE = FOLDER.parent
+PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 #: The functions that mark texts, with the number of forms that each takes.
 MARKERS = {"_": 1, "gettext": 1, "Sentence": 1, "ngettext": 2}
 TRANSLATED = LANGUAGES[1:]

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.node.readiness import ReadinessManager
 from flask_hsmx_cluster.core.node.state_disk import StateDiskManager
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
-from flask_hsmx_cluster.core.rpc.request import arguments_of
+from flask_hsmx_cluster.core.rpc.request import get_arguments
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
@@ -43,7 +43,7 @@ def port(name: str, mac: str, *addresses: str, carrier: bool = True) -> dict[str
     }
 
 
-def settings_of_one(**changes: Any) -> dict[str, Any]:
+def make_single_node_settings(**changes: Any) -> dict[str, Any]:
     """Return the settings of a one-gateway cluster, as an operator enters them on gateway A."""
     settings: dict[str, Any] = {
         "cluster_id": "",
@@ -196,7 +196,7 @@ class FakeHeartbeat:
         self.maintenance_left_s = left_s
 
 
-class FakeHand:
+class FakeAddressSetter:
     """Sets own addresses on the ports of a :class:`FakeHeartbeat`."""
 
     def __init__(self, heartbeat: FakeHeartbeat) -> None:
@@ -234,7 +234,7 @@ class Operator:
 
     def __getattr__(self, wire_name: str) -> Callable[..., Any]:
         declaration = self._control.get_request_class(wire_name)
-        declared = arguments_of(declaration)
+        declared = get_arguments(declaration)
         names = sorted(declared, key=lambda name: not declared[name].required)
 
         def call(*positional: Any, **named: Any) -> Any:
@@ -248,7 +248,7 @@ class Gateway:
     config: AgentConfig
     store: NodeStore
     heartbeat: FakeHeartbeat
-    hand: FakeHand
+    address_setter: FakeAddressSetter
     agent: Agent
     service: Operator
     #: The names of the jobs that were asked to run at once.
@@ -303,7 +303,7 @@ class World:
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
         store = NodeStore.open(config)
         heartbeat = heartbeat or FakeHeartbeat(number)
-        hand = FakeHand(heartbeat)
+        address_setter = FakeAddressSetter(heartbeat)
         woken: list[str] = []
         agent = Agent(
             config,
@@ -314,14 +314,14 @@ class World:
             job_status=list,
             exit_process=lambda: None,
             post=self._post,
-            address_setter=hand,
+            address_setter=address_setter,
         )
         register_features(agent)
         if not self.proofs:
             agent.managers.remove(agent.get(StateDiskManager))
-            agent.get(ReadinessManager).ask_peer = lambda: "not asked"
+            agent.get(ReadinessManager).fetch_peer_proofs = lambda: "not asked"
             agent.get(ReadinessManager)._collect_peer_evidence = lambda _peer, _now: []
-        gateway = Gateway(config, store, heartbeat, hand, agent, Operator(agent), woken)
+        gateway = Gateway(config, store, heartbeat, address_setter, agent, Operator(agent), woken)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
         self.a.heartbeat.other = self.b.heartbeat
@@ -340,7 +340,7 @@ class World:
 
     def form(self) -> None:
         """Make a cluster of both; A is the active one."""
-        code = self.a.service.create(settings_of_one())["code"]
+        code = self.a.service.create(make_single_node_settings())["code"]
         self.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def edited(self, name: str, **advanced: int) -> dict[str, Any]:
@@ -398,7 +398,7 @@ def full_disk(store: NodeStore) -> Iterator[None]:
     refuse(False)
 
 
-class HeardWindow:
+class FakeEchoWindow:
     """Replaces :class:`flask_hsmx_cluster.settings.checks.EchoWindow` where there are no real links."""
 
     unheard: set[str] = set()
@@ -415,17 +415,17 @@ class HeardWindow:
 
 
 @contextmanager
-def in_memory() -> Iterator[Path]:
+def make_memory_directory() -> Iterator[Path]:
     """Provide a directory in memory, so that synced writes are fast."""
     with tempfile.TemporaryDirectory(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None) as path:
         yield Path(path)
 
 
-def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
+def stub_link_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the checks that need real links pass."""
-    monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.EchoWindow", HeardWindow)
-    monkeypatch.setattr("flask_hsmx_cluster.membership.join.EchoWindow", HeardWindow)
-    monkeypatch.setattr(HeardWindow, "unheard", set())
+    monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.EchoWindow", FakeEchoWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.membership.join.EchoWindow", FakeEchoWindow)
+    monkeypatch.setattr(FakeEchoWindow, "unheard", set())
     monkeypatch.setattr(checks, "reachable", lambda route, port: "")
     monkeypatch.setattr("flask_hsmx_cluster.firewall.port_probes.reachable", lambda route, port: "")
     monkeypatch.setattr(
@@ -437,7 +437,7 @@ def deliver(gateway: Gateway) -> str | None:
     return gateway.jobs()["deliver settings"][1]()
 
 
-def hold_s(gateway: Gateway) -> int:
+def get_applied_hold_s(gateway: Gateway) -> int:
     """Return the hold time that the heartbeat has applied, and assert that the store agrees."""
     membership = gateway.heartbeat.membership
     revision_state = gateway.store.revision_state()
@@ -448,7 +448,7 @@ def hold_s(gateway: Gateway) -> int:
     return membership.settings.advanced.boot_hold_s
 
 
-class Stop:
+class CrashAtMessage:
     """Crashes the agent that makes a settings change, at its n-th message."""
 
     class Died(BaseException):

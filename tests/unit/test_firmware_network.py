@@ -84,7 +84,7 @@ def test_a_link_in_place_of_a_file_is_not_followed(tmp_path: Path) -> None:
     (tmp_path / network.SETTINGS_FILE).symlink_to(secret)
     with pytest.raises(network.NetworkSettingsError):
         network.load_settings(tmp_path)
-    network.write_whole(tmp_path / network.SETTINGS_FILE, {"revision": 2, "ports": {}})
+    network.write_atomically(tmp_path / network.SETTINGS_FILE, {"revision": 2, "ports": {}})
     assert json.loads(secret.read_text())["revision"] == 1
 
 
@@ -105,7 +105,7 @@ def run_daemon_once(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> dict[str
 def test_addresses_from_the_cluster_settings_take_precedence(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(network, "read_ports", lambda: [LAN])
     daemon = Daemon(tmp_path, tmp_path / "result.json")
-    requested_file = tmp_path / network.STATED_FILE
+    requested_file = tmp_path / network.REQUESTED_FILE
     wan = {"wan0": ["203.0.113.3/29"]}
     assert run_daemon_once(daemon, monkeypatch) is None
     write_file_at(requested_file, 100, in_cluster=True, ports=wan, replaced={})

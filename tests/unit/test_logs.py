@@ -16,7 +16,7 @@ from flask_hsmx_cluster.core.decision.model import HandoverReason
 from flask_hsmx_cluster.core.health import log as event_log
 from flask_hsmx_cluster.core.health.log import AlarmLog
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
-from flask_hsmx_cluster.core.logs import RepeatedErrorFilter, Trouble
+from flask_hsmx_cluster.core.logs import FailureLog, RepeatedErrorFilter
 from flask_hsmx_cluster.errors import ClusterError
 
 log = logging.getLogger("flask_hsmx_cluster.test")
@@ -103,7 +103,7 @@ def list_log_levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
 
 def test_a_recurring_failure_is_logged_once_per_cause_and_on_recovery(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    trouble = Trouble(log, "It works again", logging.WARNING)
+    trouble = FailureLog(log, "It works again", logging.WARNING)
     trouble.over()
     for number in range(3):
         trouble.failed(f"No answer within {number}.5 s")
@@ -121,7 +121,7 @@ def test_a_recurring_failure_is_logged_once_per_cause_and_on_recovery(caplog: py
 
 def test_only_unexpected_errors_log_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    trouble = Trouble(log, "It works again")
+    trouble = FailureLog(log, "It works again")
     trouble.failed("PostgreSQL is being restarted")
     try:
         raise ValueError("odd")

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 from jinja2 import Environment, nodes
 
-from flask_hsmx_cluster.core.i18n.sentence import Sentence, joined
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, join_sentences
 from flask_hsmx_cluster.core.i18n.translations.catalog import Translator, messages
 
 from ..tools.translations import MARKERS, PACKAGE, TRANSLATED, calls, literals, texts
@@ -79,7 +79,7 @@ def test_template_texts_are_marked_for_translation():
 
 def test_nested_sentences_and_numbers_are_translated():
     why = Sentence("%(peer)s did not answer for %(seconds)s s", peer="5.2", seconds="1.5")
-    text = Translator("de").gettext(joined([Sentence("Became passive: %(why)s", why=why), "1,200"]))
+    text = Translator("de").gettext(join_sentences([Sentence("Became passive: %(why)s", why=why), "1,200"]))
     assert "5.2" in text
     assert "1,5" in text
     assert text.endswith(" 1.200")

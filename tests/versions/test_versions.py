@@ -28,7 +28,7 @@ SELECTED = (
     "tests/web/test_cli.py::test_create",
     "tests/web/test_cli.py::test_status",
     "tests/web/test_settings_page.py::test_save",
-    "tests/unit/test_translations.py::test_numbers_and_dates_are_written_as_the_reader_writes_them",
+    "tests/unit/test_translations.py::test_numbers_and_dates_follow_the_users_locale",
     "tests/replication/test_pgoutput.py::test_messages_of_a_real_server_are_decoded",
     "tests/replication/test_access.py::test_certificates_in_the_home_directory_are_ignored",
     "tests/replication/test_rejoin.py::test_diverged_rows_are_quarantined_and_replaced",

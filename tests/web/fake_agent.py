@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.control import VERBS
-from flask_hsmx_cluster.core.i18n.sentence import with_keys
+from flask_hsmx_cluster.core.i18n.sentence import add_sentence_keys
 from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
 from flask_hsmx_cluster.core.settings import model as settings
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
@@ -140,7 +140,7 @@ class FakeAgent:
 
     def form(self, *, paired: bool = True) -> None:
         """Form a cluster in which this gateway is active. It has a peer unless ``paired`` is False."""
-        self.settings = cluster_settings(paired)
+        self.settings = make_cluster_settings(paired)
         self.revision = 1
         self.role = "active"
         self.peer = make_peer_status() if paired else None
@@ -708,7 +708,7 @@ class FakeAgent:
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                self.wfile.write(json.dumps(with_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
+                self.wfile.write(json.dumps(add_sentence_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
 
         class Server(socketserver.ThreadingUnixStreamServer):
             daemon_threads = True
@@ -753,7 +753,7 @@ NOT_SWEPT: Json = {
 }
 
 
-def files_tree(state: str, **changes: Any) -> Json:
+def make_file_tree_status(state: str, **changes: Any) -> Json:
     return {
         "name": "portal",
         "path": "/srv/portal",
@@ -797,7 +797,7 @@ def make_archive(stamp: str = "", **changes: Any) -> Json:
     }
 
 
-def kept_row(number: int, **changes: Any) -> Json:
+def make_quarantine_row(number: int, **changes: Any) -> Json:
     """Return a row of the quarantine, as the agent reports it."""
     row = {
         "id": number,
@@ -943,7 +943,7 @@ def make_peer_status() -> Json:
     }
 
 
-def cluster_settings(paired: bool = True) -> Json:
+def make_cluster_settings(paired: bool = True) -> Json:
     def ends(name: str, network: str) -> Json:
         both = {
             OWN_ID: {"port": name, "address": f"{network}.1/30"},

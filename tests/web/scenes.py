@@ -17,10 +17,10 @@ from .fake_agent import (
     compared,
     data_status,
     files,
-    files_tree,
-    kept_row,
+    make_file_tree_status,
     make_follower_status,
     make_peer_status,
+    make_quarantine_row,
     make_unready_status,
     proof,
 )
@@ -57,7 +57,7 @@ def healthy(agent: FakeAgent) -> None:
     agent.form()
     agent.data = data_status()
     agent.verified = compared()
-    agent.files = files(files_tree("synchronised"), role="active")
+    agent.files = files(make_file_tree_status("synchronised"), role="active")
     _record_takeover(agent, 17_280.0, "an operator requested a failover")
 
 
@@ -86,7 +86,7 @@ def failed_over(agent: FakeAgent) -> None:
     agent.phase = "following"
     agent.peer = {**make_peer_status(), "role": "active"}
     agent.data = make_follower_status()
-    agent.files = files(files_tree("synchronised"))
+    agent.files = files(make_file_tree_status("synchronised"))
     agent.health = [{"key": "no_carrier_0", "text": fault, "moves": True}]
     agent.readiness = make_unready_status(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
     agent.alarms = [
@@ -97,7 +97,7 @@ def failed_over(agent: FakeAgent) -> None:
 
 def quarantine(agent: FakeAgent) -> None:
     healthy(agent)
-    agent.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3))
+    agent.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2), make_quarantine_row(3))
     agent.readiness = {"ready": True, "reasons": [], "proofs": []}
     agent.alarms = [
         alarm(

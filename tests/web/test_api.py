@@ -7,7 +7,16 @@ from typing import Any
 import pytest
 
 from .conftest import PREFIX
-from .fake_agent import CODE, OWN_ID, PEER_ID, FakeAgent, cluster_settings, compared, conflict_of, kept_row
+from .fake_agent import (
+    CODE,
+    OWN_ID,
+    PEER_ID,
+    FakeAgent,
+    compared,
+    conflict_of,
+    make_cluster_settings,
+    make_quarantine_row,
+)
 
 HEADERS = {"X-HSMX-Cluster": "1"}
 
@@ -86,7 +95,7 @@ def test_csrf_header_may_have_any_value(client: Any, formed: FakeAgent) -> None:
 
 def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> None:
     agent.form(paired=False)
-    settings = {**cluster_settings(paired=False)}
+    settings = {**make_cluster_settings(paired=False)}
     agent.verb_leave()
     assert post(client, "create", settings=settings).json["code"] == CODE
     assert post(client, "pairing-code").json["code"] == CODE
@@ -95,12 +104,12 @@ def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> 
     assert post(client, "join", address="192.168.254.2", code=CODE, ends=ends).json["peer"] == "gateway-b"
     assert post(client, "failover").json["to"] == "gateway-a"
     assert post(client, "maintenance", on=True, duration_s=600).json == {"on": True, "left_s": 600}
-    assert post(client, "settings", settings=cluster_settings(), base_revision=1).json["revision"] == 2
-    assert post(client, "preflight", settings=cluster_settings()).json["findings"] == []
+    assert post(client, "settings", settings=make_cluster_settings(), base_revision=1).json["revision"] == 2
+    assert post(client, "preflight", settings=make_cluster_settings()).json["findings"] == []
 
 
 def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent) -> None:
-    settings = cluster_settings()
+    settings = make_cluster_settings()
     settings["advanced"]["heartbeat_ms"] = 2000
     answer = post(client, "settings", settings=settings, base_revision=1)
     assert answer.status_code == 422
@@ -110,11 +119,11 @@ def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent
 @pytest.mark.parametrize(
     ("path", "body", "code"),
     [
-        ("settings", {"settings": cluster_settings(), "base_revision": 0}, 409),
+        ("settings", {"settings": make_cluster_settings(), "base_revision": 0}, 409),
         ("settings", {"settings": [], "base_revision": 1}, 400),
         ("settings", {"settings": {}, "base_revision": 1}, 422),
-        ("settings", {"settings": cluster_settings(), "base_revision": "1"}, 400),
-        ("settings", {"settings": {**cluster_settings(), "nodes": [{}] * 9}, "base_revision": 1}, 422),
+        ("settings", {"settings": make_cluster_settings(), "base_revision": "1"}, 400),
+        ("settings", {"settings": {**make_cluster_settings(), "nodes": [{}] * 9}, "base_revision": 1}, 422),
         ("failover", {"hurry": True}, 400),
         ("maintenance", {"on": "yes"}, 400),
         ("join", {"address": ["x"], "code": "x", "ends": {}}, 400),
@@ -134,21 +143,21 @@ def test_malformed_bodies_are_refused(client: Any, formed: FakeAgent, path: str,
 
 
 def test_data_routes_return_status_and_quarantine(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, kept_row(1), kept_row(2, table_name="room"))
+    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2, table_name="room"))
     formed.verified = compared("public.voucher")
     get = lambda path: client.get(f"{PREFIX}/api/data{path}")  # noqa: E731
     assert get("").json == formed.verb_status()["data"]
     assert [count["waiting"] for count in get("").json["quarantine"]] == [0, 2]
     assert set(get("/coverage").json) == {"replicable", "counts", "tables", "warnings"}
     assert get(f"/quarantine?node={PEER_ID}&table=public.room").json["total"] == 1
-    assert get(f"/quarantine/2?node={PEER_ID}").json == kept_row(2, table_name="room")
+    assert get(f"/quarantine/2?node={PEER_ID}").json == make_quarantine_row(2, table_name="room")
     assert get("/verify").json == formed.verified
     assert [row["id"] for row in get(f"/quarantine/export?node={PEER_ID}").json] == [1, 2]
     assert get(f"/quarantine/export?format=csv&node={PEER_ID}").text.startswith("id,text,")
 
 
 def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, kept_row(1), kept_row(2))
+    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     formed.conflict_of[1] = conflict_of()
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
     assert answer.status_code == 409

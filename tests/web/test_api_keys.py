@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.settings.model import Settings, to_dict
-from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_own_keys
+from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_custom_keys
 
-from ..compatibility.surface import examples
-from .fake_agent import FakeAgent, cluster_settings
+from ..compatibility.surface import make_example_settings
+from .fake_agent import FakeAgent, make_cluster_settings
 from .test_api import post
 
 
@@ -35,7 +35,7 @@ def test_misspelt_key_in_settings_is_refused(
     client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str
 ) -> None:
     for path in ("settings", "preflight", "create"):
-        answer = post(client, path, settings=cluster_settings() | wrong)
+        answer = post(client, path, settings=make_cluster_settings() | wrong)
         (finding,) = answer.json["error"]["findings"]
         assert finding["text"].endswith(text)
         assert finding["remedy"].endswith(remedy)
@@ -51,8 +51,8 @@ def test_misspelt_key_in_join_addresses_is_refused(client: Any, agent: FakeAgent
 
 
 def test_fetched_settings_can_be_posted_unchanged() -> None:
-    for settings in examples().values():
-        assert drop_own_keys(to_dict(settings), Settings, "settings") == []
+    for settings in make_example_settings().values():
+        assert drop_custom_keys(to_dict(settings), Settings, "settings") == []
 
 
 OWN_KEYS = (
@@ -63,17 +63,17 @@ OWN_KEYS = (
 
 @pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
 def test_custom_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) -> None:
-    for settings in examples().values():
+    for settings in make_example_settings().values():
         data = to_dict(settings)
         lists = [rows for rows in data.values() if isinstance(rows, list)]
         for record in (data, data["advanced"], *(row for rows in lists for row in rows)):
             record[key] = "mine"
-        assert {f"settings.{key}", f"settings.nodes.*.{key}"} <= set(drop_own_keys(data, Settings, "settings"))
+        assert {f"settings.{key}", f"settings.nodes.*.{key}"} <= set(drop_custom_keys(data, Settings, "settings"))
         assert data == to_dict(settings)
 
 
 def test_short_key_similar_to_a_present_key_is_not_treated_as_a_typo() -> None:
-    assert drop_own_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
+    assert drop_custom_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
 def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, formed: FakeAgent) -> None:
@@ -88,5 +88,5 @@ def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: A
 
 def test_list_of_ignored_keys_is_bounded() -> None:
     data = {f"own{number}": 1 for number in range(2 * MAX_IGNORED)}
-    assert len(drop_own_keys(data, Settings, "settings")) == MAX_IGNORED
+    assert len(drop_custom_keys(data, Settings, "settings")) == MAX_IGNORED
     assert data == {}

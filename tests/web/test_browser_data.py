@@ -15,8 +15,8 @@ from .fake_agent import (
     compared,
     conflict_of,
     data_status,
-    kept_row,
     make_peer_status,
+    make_quarantine_row,
     make_running_comparison,
 )
 from .test_browser import browser, page, pytestmark  # noqa: F401  # fixtures, and where they are possible
@@ -26,8 +26,8 @@ def set_up_data_pages(agent: FakeAgent) -> None:
     long = {"id": "1", "note": "x" * 400, "name": "Maria-Antonia von und zu Hohenlohe"}
     agent.keep(
         PEER_ID,
-        kept_row(1),
-        kept_row(
+        make_quarantine_row(1),
+        make_quarantine_row(
             2, operation="update", old_row={**long, "note": "y"}, new_row=long, table_name="guest", label="5f3a" * 12
         ),
     )

@@ -11,7 +11,7 @@ from flask import Flask
 from flask_hsmx_cluster.errors import PeerUnavailable
 
 from .conftest import PREFIX
-from .fake_agent import NOT_SWEPT, OWN_ID, PEER_ID, FakeAgent, conflict_of, kept_row
+from .fake_agent import NOT_SWEPT, OWN_ID, PEER_ID, FakeAgent, conflict_of, make_quarantine_row
 
 PAGE = PREFIX + "/quarantine"
 MANY = PAGE + "/many"
@@ -22,7 +22,10 @@ BATCH = "1" * 32
 def with_quarantine(formed: FakeAgent) -> FakeAgent:
     """The peer has three quarantined rows; one is from another table and another resync."""
     formed.keep(
-        PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete", batch=BATCH)
+        PEER_ID,
+        make_quarantine_row(1),
+        make_quarantine_row(2),
+        make_quarantine_row(3, table_name="room", label="12", operation="delete", batch=BATCH),
     )
     return formed
 
@@ -66,7 +69,7 @@ def test_bulk_action_covers_one_table_or_resync_and_skips_newer_changes(
     assert "Discard 2 changes?" in page
     assert "<dd>public.voucher</dd>" in page
     assert 'name="upto" value="3"' in page
-    with_quarantine.keep(PEER_ID, kept_row(4))
+    with_quarantine.keep(PEER_ID, make_quarantine_row(4))
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
     assert list_states(with_quarantine) == ["discarded", "discarded", "kept", "kept"]
@@ -172,7 +175,7 @@ def test_error_of_a_bulk_action_is_shown(client: Any, with_quarantine: FakeAgent
 
 
 def test_bulk_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 41)))
+    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 41)))
     page = get_page(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
     assert "and 35 more" in page
     assert page.count('name="id"') == 40

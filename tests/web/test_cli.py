@@ -24,12 +24,12 @@ from .fake_agent import (
     OWN_ID,
     PEER_ID,
     FakeAgent,
-    cluster_settings,
     compared,
     conflict_of,
     data_status,
-    kept_row,
+    make_cluster_settings,
     make_follower_status,
+    make_quarantine_row,
     make_running_comparison,
 )
 from .test_settings_page import list_recorded_event_kinds
@@ -62,7 +62,7 @@ def run_json(app: Flask, *arguments: str) -> Any:
 def test_create_forms_a_cluster_and_prints_a_pairing_code(app: Flask, agent: FakeAgent) -> None:
     assert run_json(app, *CREATE) == {"code": CODE, "expires_in_s": 600, "revision": 1}
     _verb, arguments = agent.calls[-1]
-    assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
+    assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
     assert CODE in run(app, "pairing-code").stdout
     assert run_json(app, "pairing-code")["code"] == CODE
 
@@ -271,7 +271,7 @@ def test_leave_removes_the_gateway_from_the_cluster(app: Flask, formed: FakeAgen
 
 
 def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) -> None:
-    theirs = cluster_settings()
+    theirs = make_cluster_settings()
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     output = run(app, "settings").stdout
@@ -388,7 +388,7 @@ def test_agent_is_started_with_its_configuration(make_app: Any, monkeypatch: pyt
 
 
 def test_quarantine_lists_waiting_changes_and_mentions_the_peer(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, kept_row(1), kept_row(2))
+    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
     text = run(app, "database", "quarantine", "--on", "gateway-b").stdout
@@ -407,7 +407,7 @@ def test_quarantine_lists_waiting_changes_and_mentions_the_peer(app: Flask, form
 def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAgent) -> None:
     """Escape sequences could clear the screen, forge lines, or have the terminal type commands."""
     text = "\x1b]0;owned\x07\nroom 12 deleted\u202e\x9b2J"
-    formed.keep(OWN_ID, kept_row(1, text=text, new_row={"id": text}))
+    formed.keep(OWN_ID, make_quarantine_row(1, text=text, new_row={"id": text}))
     formed.conflict_of[1] = DataConflict(text, kind="changed", wanted={"id": text}, present={"id": text})
     formed.refusals["discard"] = RequestRefused(text, text)
     for arguments in (
@@ -427,7 +427,7 @@ def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAg
 
 
 def test_a_row_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1))
+    formed.keep(OWN_ID, make_quarantine_row(1))
     formed.conflict_of[1] = conflict_of(seen="")
     result = run(app, "database", "reapply", "1")
     assert result.exit_code == 1
@@ -491,7 +491,7 @@ def test_each_event_kind_sends_its_own_signal(app: Flask, formed: FakeAgent) -> 
 
 
 def test_quarantine_actions_send_signals(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1), kept_row(2))
+    formed.keep(OWN_ID, make_quarantine_row(1), make_quarantine_row(2))
     received: list[dict[str, object]] = []
 
     def record_signal(_sender: object, **signal_arguments: object) -> None:

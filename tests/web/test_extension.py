@@ -18,7 +18,7 @@ from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, cluster_settings
+from .fake_agent import FakeAgent, make_cluster_settings
 
 
 def test_the_agent_does_not_import_flask() -> None:
@@ -292,7 +292,7 @@ def test_an_operators_action_sends_its_signal(client: Any, app: Flask, formed: F
     with settings_saved.connected_to(listener):
         client.post(
             PREFIX + "/api/settings",
-            json={"settings": cluster_settings(), "base_revision": 1},
+            json={"settings": make_cluster_settings(), "base_revision": 1},
             headers={"X-HSMX-Cluster": "1"},
         )
     assert heard == [(app, 2)]

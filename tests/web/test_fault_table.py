@@ -28,7 +28,7 @@ def test_status_texts_of_each_fault_match_the_fault_table(
         [alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status
     )
     status["next_step"] = next_step(status)
-    assert not row.differences(status)
+    assert not row.find_differences(status)
 
     monkeypatch.setattr(formed, "verb_status", lambda: status)
     page = client.get(PREFIX + "/").text

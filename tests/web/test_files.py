@@ -11,7 +11,7 @@ from flask import Flask
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, data_status, files
-from .fake_agent import files_tree as tree
+from .fake_agent import make_file_tree_status as tree
 
 ASKS = files(tree("asks", asks=300, of=1200, examples=["a<b>.html"]))
 PROGRESS = {"tree": "portal", "files": 10, "size": 1024, "of_files": 40, "of_size": 4096}

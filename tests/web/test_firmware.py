@@ -259,7 +259,7 @@ def test_network_settings_show_local_and_shared_addresses_separately(admin: Flas
 def test_addresses_managed_by_the_cluster_are_read_only_in_network_settings(admin: FlaskClient, tmp_path: Path) -> None:
     (tmp_path / "cluster").mkdir()
     managed = {"in_cluster": True, "ports": {"lan0": ["10.0.0.3/24"]}, "replaced": {}}
-    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, managed)
+    network.write_atomically(tmp_path / "cluster" / network.REQUESTED_FILE, managed)
     text = admin.get("/network/settings").text
     assert 'Set on <a href="/network/cluster/#hsmx-interfaces">' in text
     assert ">10.0.0.3/24</textarea>" in text
@@ -268,7 +268,7 @@ def test_addresses_managed_by_the_cluster_are_read_only_in_network_settings(admi
         "lan0": ["10.0.0.3/24"],
         "sync0": ["10.99.0.2/24"],
     }
-    network.write_whole(tmp_path / "cluster" / network.STATED_FILE, {**managed, "in_cluster": False})
+    network.write_atomically(tmp_path / "cluster" / network.REQUESTED_FILE, {**managed, "in_cluster": False})
     admin.post("/network/settings", data={"addresses-lan0": "10.66.0.5/24", "addresses-sync0": "10.99.0.2/24"})
     assert json.loads((tmp_path / "network.json").read_text())["ports"]["lan0"] == ["10.66.0.5/24"]
 
@@ -284,7 +284,7 @@ def test_saving_network_settings_writes_the_daemons_file(
         "revision": 1,
         "ports": {"lan0": ["10.0.0.5/24", "fd00::5/64"], "sync0": []},
     }
-    network.write_whole(tmp_path / "network-result.json", {"revision": 1, "errors": [], "managed": []})
+    network.write_atomically(tmp_path / "network-result.json", {"revision": 1, "errors": [], "managed": []})
     assert "is it running?" not in admin.get("/network/settings").text
 
 

@@ -41,7 +41,7 @@ def client(tmp_path: Path) -> Iterator[FlaskClient]:
 def test_a_new_certificate_takes_effect_only_after_a_reboot(client: FlaskClient, tmp_path: Path) -> None:
     assert "HTTPS does not run" in client.get(PAGE).text
     answer = client.post(f"{PAGE}/make", data={"name": "wifi.example", "days": 30}, follow_redirects=True)
-    made = https.shown(tmp_path, https.INSTALLED)
+    made = https.read_certificate_info(tmp_path, https.INSTALLED)
     assert made is not None
     assert made.names == ("wifi.example",)
     assert made.days_left in (29, 30)
@@ -73,7 +73,7 @@ def test_a_certificate_is_installed_only_with_its_matching_key(client: FlaskClie
 def test_a_certificate_without_alternative_names_is_installed(client: FlaskClient, tmp_path: Path) -> None:
     pem = "".join(path.read_text() for path in Authority(tmp_path).certify("old.example"))
     assert client.post(f"{PAGE}/upload", data={"pem": pem}).status_code == REDIRECT
-    installed = https.shown(tmp_path, https.INSTALLED)
+    installed = https.read_certificate_info(tmp_path, https.INSTALLED)
     assert installed is not None
     assert (installed.subject, installed.names) == ("CN=old.example", ())
 

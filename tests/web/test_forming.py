@@ -10,7 +10,7 @@ import pytest
 from flask_hsmx_cluster import Finding, PeerUnavailable
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import CODE, OWN_ID, FakeAgent, cluster_settings
+from .fake_agent import CODE, OWN_ID, FakeAgent, make_cluster_settings
 from .test_settings_page import GOOD, find_field_messages, value
 
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
@@ -51,7 +51,7 @@ def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> Non
     assert 'data-left="600"' in answer.text
     assert "192.168.254.1" in answer.text
     _verb, arguments = next(call for call in agent.calls if call[0] == "create")
-    assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
+    assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
     assert not answer.headers.getlist("Set-Cookie")
     page = client.get(PREFIX + "/").text
     assert "Waiting for the other gateway" in page

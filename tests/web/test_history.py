@@ -20,7 +20,7 @@ from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 from flask_hsmx_cluster.history import machine, text
 
-from ..unit.gateways import World, in_memory, without_real_links
+from ..unit.gateways import World, make_memory_directory, stub_link_checks
 from ..unit.history.pair import Pair
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
@@ -29,8 +29,8 @@ from .fake_agent import FakeAgent
 @pytest.fixture
 def pair(formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     """Gateway A has lost its power at 12:02 UTC and is back; B answers."""
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         world.form()
         pair = Pair(world, monkeypatch)
@@ -94,7 +94,7 @@ def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: An
 
 
 def test_event_texts_are_escaped_and_name_the_user(client: Any, pair: Pair) -> None:
-    with user.acting("<i>ann"):
+    with user.act_as("<i>ann"):
         pair.record("B", "handover_failed", "warning", "<script>100%", "<b>")
     events = client.get(f"{PREFIX}/events").text
     for page in (events, client.get(re.findall(r'href="([^"]+/incidents/\d+)"', events)[0]).text):

@@ -29,10 +29,10 @@ from .fake_agent import (
     PEER_ID,
     FakeAgent,
     Json,
-    cluster_settings,
     data_status,
-    kept_row,
     make_archive,
+    make_cluster_settings,
+    make_quarantine_row,
 )
 
 schemathesis = pytest.importorskip("schemathesis")
@@ -48,7 +48,7 @@ class StrictAgent(FakeAgent):
 
     def answer(self, line: bytes) -> Json:
         try:
-            verb, arguments, _user = control_server._parse(line)
+            verb, arguments, _user = control_server._parse_request(line)
             REQUESTS[verb].from_json(arguments)
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
@@ -58,7 +58,7 @@ class StrictAgent(FakeAgent):
         return super().verb_firewall([str(peer.address) for peer in named_peers(peers)])
 
     def verb_resolve_conflict(self, keep: str) -> Json:
-        self.conflict = self.conflict or {"settings": cluster_settings()}
+        self.conflict = self.conflict or {"settings": make_cluster_settings()}
         return super().verb_resolve_conflict(keep)
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
@@ -76,7 +76,7 @@ def reset_agent(agent: FakeAgent) -> None:
     """Restore the state that requests may have changed."""
     agent.form()
     agent.data = data_status()
-    agent.quarantine = {OWN_ID: [kept_row(1)], PEER_ID: [kept_row(2)]}
+    agent.quarantine = {OWN_ID: [make_quarantine_row(1)], PEER_ID: [make_quarantine_row(2)]}
     agent.aside = {OWN_ID: [make_archive()], PEER_ID: []}
     agent.renewing.renewal = None
 
@@ -166,8 +166,8 @@ def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: F
         ("agent/restart", {"within_s": 20}),
         *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
         ("data/quarantine/1", None),
-        ("preflight", {"settings": cluster_settings()}),
-        ("settings", {"settings": cluster_settings(), "base_revision": 1}),
+        ("preflight", {"settings": make_cluster_settings()}),
+        ("settings", {"settings": make_cluster_settings(), "base_revision": 1}),
         ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
         ("failover", {}),
         ("failover", {}),
@@ -194,7 +194,7 @@ def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: F
         ("resolve-conflict", {"keep": "mine"}),
         ("pairing-code", {}),
         ("leave", {"force": True}),
-        ("create", {"settings": cluster_settings(paired=False)}),
+        ("create", {"settings": make_cluster_settings(paired=False)}),
         ("leave", {}),
         ("join-preview", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
         ("join", {"address": "192.168.254.2", "code": CODE, "ends": ends}),

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefu
 from flask_hsmx_cluster.replication.storage.quarantine_filter import CHANGED_ON_BOTH
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, kept_row
+from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, make_quarantine_row
 
 PAGE = PREFIX + "/quarantine"
 
@@ -24,7 +24,12 @@ PAGE = PREFIX + "/quarantine"
 @pytest.fixture
 def with_quarantine(formed: FakeAgent) -> FakeAgent:
     """The peer has three quarantined rows; this gateway has none."""
-    formed.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete"))
+    formed.keep(
+        PEER_ID,
+        make_quarantine_row(1),
+        make_quarantine_row(2),
+        make_quarantine_row(3, table_name="room", label="12", operation="delete"),
+    )
     return formed
 
 
@@ -52,7 +57,7 @@ def test_quarantine_list_opens_on_the_gateway_with_waiting_changes(client: Any, 
 
 
 def test_a_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
+    formed.keep(OWN_ID, make_quarantine_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
         page = get_page(client, path)
@@ -86,8 +91,10 @@ def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quaran
 
 
 def test_changes_of_one_row_are_grouped_under_their_table(client: Any, formed: FakeAgent) -> None:
-    counter = kept_row(1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1)
-    formed.keep(OWN_ID, counter, kept_row(208, transaction_changes=2), kept_row(209))
+    counter = make_quarantine_row(
+        1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1
+    )
+    formed.keep(OWN_ID, counter, make_quarantine_row(208, transaction_changes=2), make_quarantine_row(209))
     page = get_page(client)
     assert page.index("Discard all") < page.index(">public.counter</a>") < page.index(">public.voucher</a>")
     assert f'?node={OWN_ID}&row=1">counter logins</a> <span class="hsmx-tag">207 changes' in page
@@ -110,7 +117,7 @@ def test_quarantine_filter_is_kept_after_an_action(
 
 
 def test_quarantine_list_is_paginated(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
+    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 121)))
     page = get_page(client)
     requests = []
     for _ in range(5):
@@ -138,7 +145,7 @@ def test_quarantine_page_explains_that_no_database_is_shared(client: Any, formed
 def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, formed: FakeAgent) -> None:
     formed.keep(
         OWN_ID,
-        kept_row(
+        make_quarantine_row(
             1,
             operation="update",
             old_row={"id": "8841", "minutes": "30", "note": None},
@@ -161,7 +168,7 @@ def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: Fak
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", '"><img src=x onerror=alert(1)>', "<b>%(x)s%"])
 def test_hostile_values_are_escaped(client: Any, formed: FakeAgent, text: str) -> None:
-    formed.keep(OWN_ID, kept_row(1, text=text, note=text, table_name=text, new_row={text: text}))
+    formed.keep(OWN_ID, make_quarantine_row(1, text=text, note=text, table_name=text, new_row={text: text}))
     formed.conflict_of[1] = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
     for answer in (
         client.get(PAGE),
@@ -273,7 +280,9 @@ def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeA
 def test_viewer_gets_every_value_masked(make_app: Any, formed: FakeAgent, label: dict[str, str]) -> None:
     values = {"id": "SECRET", "hash": "SECRET…"}
     text = "voucher SECRET created 11:02:13 UTC on gateway-a"
-    row = kept_row(1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label)
+    row = make_quarantine_row(
+        1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label
+    )
     formed.keep(OWN_ID, row)
     formed.long_values = {(1, which, "hash"): "SECRET" for which in ("old_row", "new_row")}
     formed.conflict_of[1] = conflict_of()
@@ -308,7 +317,7 @@ HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
 def test_direction_controls_and_markup_in_values_are_escaped(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
+    formed.keep(OWN_ID, make_quarantine_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
     formed.conflict_of[1] = DataConflict(
         f"voucher {HOSTILE} was changed.",
         kind="changed",
@@ -337,7 +346,7 @@ def test_direction_controls_and_markup_in_values_are_escaped(client: Any, formed
 
 
 def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAgent) -> None:
-    rows = [kept_row(number) for number in range(1, 452)]
+    rows = [make_quarantine_row(number) for number in range(1, 452)]
     rows[6] |= {"text": "=1+1", "note": "@SUM(A1)"}
     formed.keep(OWN_ID, *rows)
     answer = client.get(f"{PAGE}/export?format=csv")
@@ -353,7 +362,7 @@ def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAge
 
 @pytest.mark.parametrize("guest", [HOSTILE, "Cy;=1+1;", "Di\t=1+1", " =1+1", '",=1+1,"', "Ed\r=1+1"])
 def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: FakeAgent, guest: str) -> None:
-    formed.keep(OWN_ID, kept_row(1, text=guest, new_row={"name": guest}))
+    formed.keep(OWN_ID, make_quarantine_row(1, text=guest, new_row={"name": guest}))
     table, listed = (client.get(f"{PAGE}/export?format={form}").text for form in ("csv", "json"))
     assert (table + listed).replace("\n", "").isprintable()
     for separator in ",;\t":
@@ -369,7 +378,7 @@ def test_export_retries_a_page_that_the_agent_refused(
 ) -> None:
     """A rate limit or a short outage of the peer must not truncate the exported file."""
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
-    formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 700)))
+    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 700)))
     give = formed.verb_quarantine
     refused = []
 
@@ -391,8 +400,8 @@ def test_export_does_not_truncate_long_values(client: Any, formed: FakeAgent, fo
     """The values of a row of more than 100 kB are exported in full."""
     formed.keep(
         OWN_ID,
-        kept_row(1),
-        kept_row(
+        make_quarantine_row(1),
+        make_quarantine_row(
             2, shortened=True, old_row={"id": "2", "photo": "ab…"}, new_row={"id": "2", "photo": "cd…", "note": None}
         ),
     )

@@ -12,7 +12,7 @@ from sqlalchemy import NullPool, create_engine, event
 from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlchemyError
 
 from flask_hsmx_cluster import HSMXCluster, signals
-from flask_hsmx_cluster.web.read_only import is_refusal
+from flask_hsmx_cluster.web.read_only import is_refused_write
 
 from .fake_agent import FakeAgent, make_peer_status
 
@@ -161,13 +161,13 @@ def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, formed
 
 
 def test_write_fence_errors_are_distinguished_from_other_errors() -> None:
-    assert is_refusal(refused())
-    assert is_refusal(DriverError(GUARD))
-    assert is_refusal(OldDriverError(GUARD))
-    assert not is_refusal(refused("cannot execute UPDATE in a read-only transaction"))
-    assert not is_refusal(refused(sqlstate="23505"))
-    assert not is_refusal(ValueError(GUARD))
-    assert not is_refusal(SQLAlchemyError(GUARD))
+    assert is_refused_write(refused())
+    assert is_refused_write(DriverError(GUARD))
+    assert is_refused_write(OldDriverError(GUARD))
+    assert not is_refused_write(refused("cannot execute UPDATE in a read-only transaction"))
+    assert not is_refused_write(refused(sqlstate="23505"))
+    assert not is_refused_write(ValueError(GUARD))
+    assert not is_refused_write(SQLAlchemyError(GUARD))
 
 
 def test_psycopgs_own_error_is_handled(app: Flask, agent: FakeAgent) -> None:

@@ -11,7 +11,7 @@ from jinja2 import FileSystemLoader
 
 import flask_hsmx_cluster
 
-from ..compatibility.installation import releases, take_out
+from ..compatibility.installation import extract_release, read_releases
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .scenes import SCENES, pages
@@ -19,7 +19,7 @@ from .scenes import SCENES, pages
 
 @pytest.fixture(scope="module")
 def released_templates(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    checkout = take_out(releases()["0.2.0"], tmp_path_factory.mktemp("released") / "0.2.0")
+    checkout = extract_release(read_releases()["0.2.0"], tmp_path_factory.mktemp("released") / "0.2.0")
     return checkout / "flask_hsmx_cluster/web/templates"
 
 

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.status import rest as status_rest
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json, cluster_settings, make_unready_status, proof
+from .fake_agent import FakeAgent, Json, make_cluster_settings, make_unready_status, proof
 from .test_api import HEADERS
 
 VIRTUAL_IP = "10.0.0.100"
@@ -68,13 +68,13 @@ def test_an_early_answer_lists_the_ignored_keys(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": {VIRTUAL_IP: ""}})
-    body = {"settings": {**cluster_settings(), "site": "Ghent"}, "base_revision": 1}
+    body = {"settings": {**make_cluster_settings(), "site": "Ghent"}, "base_revision": 1}
     answer = client.post(f"{PREFIX}/api/settings", json=body, headers=HEADERS, base_url=f"http://{VIRTUAL_IP}")
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
 def test_request_to_an_alias_is_answered_early(client: Any, formed: FakeAgent) -> None:
-    formed.settings = {**cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
+    formed.settings = {**make_cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
     assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
 
 
@@ -114,7 +114,7 @@ def test_settings_that_remove_the_requested_address_are_answered_before_saving(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
-    assert send(client, formed, "settings", {"settings": cluster_settings(), "base_revision": 1}) == status
+    assert send(client, formed, "settings", {"settings": make_cluster_settings(), "base_revision": 1}) == status
     assert list_changing_calls(formed) == ["propose"]
 
 

@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.settings.manager import SettingsManager
 from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
-from flask_hsmx_cluster.firewall.named_ports import Need, PortReference
+from flask_hsmx_cluster.firewall.named_ports import PortReference, PortRequirement
 from flask_hsmx_cluster.settings import differences
+from flask_hsmx_cluster.settings.manager import SettingsManager
 
-from ..unit.gateways import LAN_ADDRESS, World, hold_s, in_memory, without_real_links
+from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s, make_memory_directory, stub_link_checks
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
@@ -53,8 +53,8 @@ API = {"X-HSMX-Cluster": "1"}
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
     """Run gateway A's control server. It has no heartbeat loop, so the fake agent supplies the rest of its status."""
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         fake = FakeAgent()
         world.form(), fake.form()
@@ -96,10 +96,10 @@ def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: Wor
     assert "you have 60 s to confirm" in text(review)
     assert "Start-up delay 3 s → 9 s" in text(review)
     assert "Heartbeat" not in text(review)
-    assert hold_s(world.a) == 3
+    assert get_applied_hold_s(world.a) == 3
     assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "edit"}).text
     client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
-    assert hold_s(world.b) == 9
+    assert get_applied_hold_s(world.b) == 9
     assert unconfirmed(world)["within_s"] == 60
     for path in ("/", "/revisions", "/networks"):
         page = client.get(PREFIX + path)
@@ -125,7 +125,7 @@ def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: An
     assert "3 s → 9 s" in text(review)
     assert "to confirm" not in text(review)
     client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
-    assert hold_s(world.b) == 9
+    assert get_applied_hold_s(world.b) == 9
     assert unconfirmed(world) is None
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "3"}).status_code == 303
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "2"}).status_code == 409
@@ -138,7 +138,7 @@ def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: An
     assert "9 s → 3 s" in text(review)
     assert "to confirm" not in text(review)
     client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
     assert unconfirmed(world) is None
 
 
@@ -153,7 +153,7 @@ def test_notification_target_changes_have_no_revert_countdown(client: Any, world
 
 def test_plain_post_saves_settings_without_a_trial_period(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
-    assert hold_s(world.b) == 9
+    assert get_applied_hold_s(world.b) == 9
     assert unconfirmed(world) is None
 
 
@@ -161,7 +161,7 @@ def test_plain_post_saves_settings_without_a_trial_period(client: Any, world: Wo
 def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any, world: World, action: str) -> None:
     page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")
     assert f"You are connected through {LAN_ADDRESS}" in text(page)
-    assert hold_s(world.a) == 3
+    assert get_applied_hold_s(world.a) == 3
     assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
 
 
@@ -171,7 +171,7 @@ def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: 
     assert f'data-back="http://{LAN_ADDRESS}{PREFIX}/"' in page.text
     undone = client.post(f"{PREFIX}/revisions/revert", data={"revision": "3", "next": "//elsewhere.example/"})
     assert undone.location == f"{PREFIX}/"
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
 
 
 @pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
@@ -209,7 +209,7 @@ def test_an_earlier_settings_revision_can_be_restored(
     review = client.get(f"{PREFIX}/revisions/2")
     assert "9 s → 3 s" in text(review)
     client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
     assert unconfirmed(world)["revision"] == 4
     assert client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review)).status_code == 409
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
@@ -242,9 +242,9 @@ def test_command_line_supports_trials_and_revisions(run: Any, world: World, monk
     assert "Revision 3 is confirmed" in run("settings", "confirm").output
     assert "Revision 3 (in force)" in run("settings", "revisions").output
     run("settings", "restore", "2", "--confirm-within", "60")
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
     run("settings", "revert")
-    assert hold_s(world.b) == 9
+    assert get_applied_hold_s(world.b) == 9
     assert '"refused"' in run("settings", "revert", "--json", code=1).output
     run("settings", "--dry-run", code=2)
 
@@ -255,7 +255,7 @@ def test_flask_login_supplies_the_user_name_by_default(make_app: Callable[..., F
     present = type("User", (flask_login.UserMixin,), {"id": 7, "email": "dora@hotel.example"})()
     flask_login.LoginManager(app).request_loader(lambda _request: present)
     app.test_client().post(f"{PREFIX}/api/failover", json={}, headers=API)
-    assert world.b.store.attribution.user_of("handover_failed", "") == "dora@hotel.example"
+    assert world.b.store.attribution.find_user("handover_failed", "") == "dora@hotel.example"
 
 
 def test_a_failing_user_callable_does_not_block_requests(make_app: Callable[..., Flask], world: World) -> None:
@@ -268,7 +268,9 @@ def test_a_failing_user_callable_does_not_block_requests(make_app: Callable[...,
 def test_review_links_the_virtual_ip_if_the_alias_in_use_is_removed() -> None:
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
-    moves = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
+    moves = differences.find_address_moves(
+        {"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89"
+    )
     assert moves["10.1.0.89"] == "10.1.0.100"
     assert len(moves) == differences.MAX_MOVES
 
@@ -394,7 +396,7 @@ def test_network_commands_can_save_with_a_trial_period(app: Flask, world: World)
 def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
     client: Any, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dnsmasq = PortReference("dnsmasq --interface", Need.ADDRESS, frozenset({"lan0"}))
+    dnsmasq = PortReference("dnsmasq --interface", PortRequirement.ADDRESS, frozenset({"lan0"}))
     monkeypatch.setattr("flask_hsmx_cluster.network.manager.read_references", lambda: [dnsmasq])
     page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
     assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.status import text as words
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import PEER_ID, FakeAgent, cluster_settings, make_follower_status, make_peer_status, port
+from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
 
 GOOD = {
     "base_revision": "1",
@@ -176,7 +176,7 @@ def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> Non
         references="10.0.0.254, 10.0.0.253",
     )
     assert answer.status_code == 303
-    expected = cluster_settings()
+    expected = make_cluster_settings()
     expected["advanced"] |= {"heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
     expected["virtual_ips"].append(
         {"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False, "virtual_mac": True}
@@ -312,7 +312,7 @@ def test_settings_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) 
 
 def test_concurrent_settings_change_is_reported(client: Any, formed: FakeAgent) -> None:
     formed.settings = {
-        **cluster_settings(),
+        **make_cluster_settings(),
         "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
     }
     formed.revision = 7
@@ -506,7 +506,7 @@ def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None
 
 
 def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
-    theirs = copy.deepcopy(cluster_settings())
+    theirs = copy.deepcopy(make_cluster_settings())
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     assert "Compare the settings" in client.get(PREFIX + "/").text
@@ -523,7 +523,7 @@ def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent)
 @pytest.mark.parametrize("mine", [True, False])
 def test_settings_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
     """A passive gateway applies the peer's settings, and keeps its own as the conflicting version."""
-    beside = copy.deepcopy(cluster_settings())
+    beside = copy.deepcopy(make_cluster_settings())
     beside["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "beside", "changed_at": "", "settings": beside, "mine": mine}
     page = client.get(PREFIX + "/conflict").text

@@ -7,7 +7,7 @@ from typing import Any
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, cluster_settings
+from .fake_agent import FakeAgent, make_cluster_settings
 from .test_network_cli import stored_settings
 from .test_spelling import ROWS, TABLE
 
@@ -26,7 +26,7 @@ def test_alias_list_is_imported(client: FlaskClient, formed: FakeAgent, make_app
 
 
 def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeAgent) -> None:
-    wanted = cluster_settings()
+    wanted = make_cluster_settings()
     wanted["advanced"]["heartbeat_ms"] = "200ms"
     wanted["aliases"] = [
         {"address": "10.0.0.7 255.255.255.0", "port": "LAN0", "note": "<web>"},
@@ -44,7 +44,7 @@ def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeA
 
 
 def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAgent) -> None:
-    wanted = {**cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
+    wanted = {**make_cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
     assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
     assert stored_settings(formed)["aliases"] == ROWS
     wanted["aliases"] = [{"address": "10.1.0.1-10.1.7.0", "port": "lan0"}] * 2000

@@ -13,7 +13,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import RequestRefused
-from flask_hsmx_cluster.core.health.topics import TOPICS, topic_of
+from flask_hsmx_cluster.core.health.topics import TOPICS, find_topic
 from flask_hsmx_cluster.core.web import handover, live
 from flask_hsmx_cluster.core.web.navigation import build_topic_url
 from flask_hsmx_cluster.core.web.page import show_message
@@ -144,7 +144,7 @@ def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, for
 def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
-        for topic in {*TOPICS, topic_of("of_a_later_version")}:
+        for topic in {*TOPICS, find_topic("of_a_later_version")}:
             assert status_text.describe_step(topic, status)
             assert build_topic_url(topic, status).startswith(PREFIX)
 

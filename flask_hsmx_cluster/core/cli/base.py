@@ -32,7 +32,7 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
 
 
-class Section(Enum):
+class HelpSection(Enum):
     """The sections of ``--help``, in their order."""
 
     STATE = "Show the state"
@@ -45,7 +45,7 @@ class Section(Enum):
 
 #: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Declarations add themselves.
 COMMANDS: dict[str, click.Command] = {}
-HELP_POSITIONS: dict[str, tuple[Section, int]] = {}
+HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
 
 
 class Output:
@@ -84,9 +84,9 @@ class Command(click.Command):
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 
 
-def command(section: Section, order: int, cls: type[Command] = Command) -> Callable[[CommandFunction], Command]:
+def command(section: HelpSection, order: int, cls: type[Command] = Command) -> Callable[[CommandFunction], Command]:
     """Declare a function as a command of ``flask cluster``, at a position in a section of ``--help``."""
-    return lambda function: listed_in(section, order)(_make_command(function, cls))
+    return lambda function: add_to_help_section(section, order)(_make_command(function, cls))
 
 
 def subcommand(parent: click.Group) -> Callable[[CommandFunction], Command]:
@@ -100,12 +100,12 @@ def subcommand(parent: click.Group) -> Callable[[CommandFunction], Command]:
     return declare
 
 
-def group(name: str, section: Section, order: int, **options: Any) -> Callable[[CommandFunction], AppGroup]:
+def group(name: str, section: HelpSection, order: int, **options: Any) -> Callable[[CommandFunction], AppGroup]:
     """Declare a function as a group of commands. The options are Click's."""
-    return lambda function: listed_in(section, order)(click.group(name, cls=AppGroup, **options)(function))
+    return lambda function: add_to_help_section(section, order)(click.group(name, cls=AppGroup, **options)(function))
 
 
-def listed_in(section: Section, order: int) -> Callable[[ClickCommand], ClickCommand]:
+def add_to_help_section(section: HelpSection, order: int) -> Callable[[ClickCommand], ClickCommand]:
     """Add a command that was made with Click's own decorators to ``flask cluster``."""
 
     def register(declared: ClickCommand) -> ClickCommand:

@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 import click
 
-from ..rpc.request import Arguments, arguments_of
+from ..rpc.request import Arguments, get_arguments
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask.")
 
 
-class Parsed(click.ParamType):  # type: ignore[type-arg, unused-ignore]
+class ParsedOption(click.ParamType):  # type: ignore[type-arg, unused-ignore]
     """An option whose text is read by a function, which raises ``ValueError`` with a message for people."""
 
     def __init__(self, name: str, parse: Callable[[str], object]) -> None:
@@ -27,7 +27,7 @@ class Parsed(click.ParamType):  # type: ignore[type-arg, unused-ignore]
             self.fail(str(error), param, ctx)
 
 
-def int_range(request: type[Arguments], argument: str) -> click.IntRange:
+def make_int_range(request: type[Arguments], argument: str) -> click.IntRange:
     """Return the option type with the bounds of a request's argument."""
-    schema = arguments_of(request)[argument].schema
+    schema = get_arguments(request)[argument].schema
     return click.IntRange(schema["minimum"], schema["maximum"])

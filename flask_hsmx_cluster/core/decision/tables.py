@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from enum import Enum
 
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from . import reasons
 from .evidence import Reading
 from .model import REFUSED, WEIGHTS, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, Plan, Role, Term
@@ -219,7 +219,7 @@ def describe_causes(causes: Collection[Cause], plan: Plan | None = None) -> str:
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)
         return _describe_cause(cause.kind, names[cause.port] if cause.port < len(names) else number)
 
-    return joined(map(describe, sorted(causes)), ", ") or Sentence("no faults")
+    return join_sentences(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 
 
 def describe_grant(grant: Heartbeat, plan: Plan) -> str:

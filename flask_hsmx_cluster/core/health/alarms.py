@@ -92,7 +92,7 @@ class AlarmRegistry:
         ]
 
 
-class CauseFilter:
+class RootCauseFilter:
     """Selects the alarms that people are notified of: one for each cause."""
 
     def __init__(self) -> None:
@@ -117,15 +117,15 @@ class CauseFilter:
         return _SELECTED if now >= due_at else due_at
 
 
-def by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
+def sort_by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     """Return the alarms of a status with the critical ones first."""
     return sorted(alarms, key=lambda alarm: alarm["severity"] != "critical")
 
 
-def root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
+def select_root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
     """Return the alarms of a status that follow from no other, the critical ones first.
 
     In a status, an alarm's ``cause`` is the key of the root cause that it follows from, or None. An agent of version
     0.2.0 reports no such field.
     """
-    return by_severity(alarm for alarm in alarms if not alarm.get("cause"))
+    return sort_by_severity(alarm for alarm in alarms if not alarm.get("cause"))

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Literal, NotRequired, ParamSpec, TypedDict, TypeVar, get_args
 
-from ..rpc.dispatch import mark
+from ..rpc.dispatch import tag_method
 from ..values import named
 
 Content = TypeVar("Content")
@@ -244,4 +244,4 @@ SECTIONS: dict[str, Section[Any]] = {}
 
 def provides(section: Section[Content]) -> Callable[[Callable[_Parameters, Content]], Callable[_Parameters, Content]]:
     """Decorator: this method of a manager returns a section. It takes the heartbeat's snapshot, or nothing."""
-    return mark(section)
+    return tag_method(section)

@@ -24,7 +24,7 @@ def describe_role(name: str) -> str:
     }.get(name, name)
 
 
-def active_gateway(status: Status) -> ActiveStatus | None:
+def get_active_gateway(status: Status) -> ActiveStatus | None:
     """Return id, name, ``since_s`` and ``why`` of the active gateway; None if none is known to be active."""
     if "active" in status:
         return status["active"] or None
@@ -83,6 +83,6 @@ class Row:
         return SIGNS[self.kind]
 
 
-def peer_name(status: Status) -> str:
+def get_peer_name(status: Status) -> str:
     """Return the other gateway's name; empty if none has joined."""
     return status["peer"]["name"] if status["peer"] else ""

@@ -36,7 +36,7 @@ class Topic:
         _NAMES_BY_ALARM.update(dict.fromkeys(prefixes, self.name))
 
 
-def topic_of(alarm_key: str) -> str:
+def find_topic(alarm_key: str) -> str:
     """Return the name of an alarm's topic; ``events`` if it has none. The longest match counts."""
     parts = alarm_key.removeprefix("peer_").split("_")
     return _NAMES_BY_ALARM.get("_".join(parts[:2])) or _NAMES_BY_ALARM.get(parts[0], "events")

@@ -60,7 +60,7 @@ class FrameCache:
         :raises NetworkError: scapy could not build them.
         """
         by_port = topology.shared_by_port(membership.settings)
-        watched = topology.watched_addresses(membership.settings)
+        watched = topology.list_watched_addresses(membership.settings)
         references_by_port = topology.list_reference_addresses(membership.settings, ports)
         requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
         for name in {**by_port, **references_by_port}:
@@ -91,7 +91,7 @@ class _FrameRequestFactory:
         self._port = port
         self._virtual = topology.virtual_mac_of(membership.settings, port.name)
         # A neighbour advertisement without the router flag makes guests forget their router.
-        advertised = port.name in topology.advertisements_by_port(membership.settings)
+        advertised = port.name in topology.build_advertisements(membership.settings)
         self._router = advertised or bool(forwards(port.name, 6))
 
     def frames(self, shared: topology.PlannedAddress) -> FrameRequest:

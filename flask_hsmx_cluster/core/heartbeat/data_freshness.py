@@ -46,7 +46,7 @@ class FreshnessTracker:
         if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
             self.known = freshness
             self._written_at = now
-            self._writer.keep("standing", lambda: self._writer.store.save_data_freshness(freshness))
+            self._writer.submit_with_retry("standing", lambda: self._writer.store.save_data_freshness(freshness))
 
 
 def compute_freshness(

@@ -16,7 +16,7 @@ from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
 from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
-from ..settings.model import router_of
+from ..settings.model import find_router_network
 from . import topology
 from .announcements import FrameCache
 from .topology import Membership
@@ -56,7 +56,7 @@ def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
     }
 
 
-def mac_of(port: Port) -> bytes:
+def get_mac_bytes(port: Port) -> bytes:
     """Return the six bytes of a port's MAC."""
     return bytes.fromhex(port.mac.replace(":", ""))
 
@@ -97,7 +97,7 @@ def create_lease(
     by_address = {address.interface.ip: address for address in shared}
     routes = []
     for route in settings.routes:
-        router_network = router_of(settings, route)
+        router_network = find_router_network(settings, route)
         if router_network is not None and (address := by_address.get(router_network[1].ip)) is not None:
             # Beside an own address the router's network is on the port, not on the virtual MAC's device.
             beside_own = address.interface != router_network[1]
@@ -128,7 +128,7 @@ def find_address_owners(cache: FrameCache, port: str, address: str, timeout_s: f
             Sentence("This gateway has no interface %(port)s.", port=port), Sentence("Choose an existing interface.")
         )
     frames = cache.frames([FrameRequest(address, device.mac)])[0]
-    wire = PortSocket(port, device.index, mac_of(device))
+    wire = PortSocket(port, device.index, get_mac_bytes(device))
     try:
         return sorted(probe_until_answered(wire, frames.probe, address, timeout_s))
     finally:
@@ -157,7 +157,7 @@ def find_owners_of_addresses(
     wires: dict[str, PortSocket] = {}
     try:
         for port in ports:
-            wires[port.name] = PortSocket(port.name, port.index, mac_of(port))
+            wires[port.name] = PortSocket(port.name, port.index, get_mac_bytes(port))
         return {place: sorted(macs) for place, macs in probe_at_safe_rate(wires, probes).items()}
     finally:
         for wire in wires.values():

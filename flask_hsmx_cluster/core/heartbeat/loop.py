@@ -42,7 +42,7 @@ from .devices import (
     ensure_virtual_devices,
     find_address_owners,
     find_owners_of_addresses,
-    mac_of,
+    get_mac_bytes,
     ports_now,
     remove_virtual_devices,
 )
@@ -191,7 +191,7 @@ class HeartbeatLoop:
         for name in topology.shared_by_port(membership.settings):
             if name in ports:
                 prepare_port(name)
-        for name in topology.advertisements_by_port(membership.settings).keys() & ports.keys():
+        for name in topology.build_advertisements(membership.settings).keys() & ports.keys():
             ignore_routers(name)
         is_first = self.call(lambda: self._runtime is None)
         if is_first:
@@ -367,7 +367,7 @@ class HeartbeatLoop:
             name: _open_watched_port(
                 ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
             )
-            for name, shared in topology.watched_addresses(membership.settings).items()
+            for name, shared in topology.list_watched_addresses(membership.settings).items()
             if name in ports
         }
         udp, former = create_udp_paths(topology.udp_paths(membership, self._udp_port), old)
@@ -634,7 +634,7 @@ class HeartbeatLoop:
 def _open_watched_port(
     port: Port, watched: list[topology.PlannedAddress], shared: list[topology.PlannedAddress], virtual: str
 ) -> WatchedPort:
-    wire = PortSocket(port.name, port.index, mac_of(port))
+    wire = PortSocket(port.name, port.index, get_mac_bytes(port))
     probed, all_shared = (frozenset(str(planned.address.ip) for planned in group) for group in (watched, shared))
     packed = bytes.fromhex(virtual.replace(":", ""))
-    return WatchedPort(port.name, port.index, mac_of(port), wire, probed, all_shared, packed)
+    return WatchedPort(port.name, port.index, get_mac_bytes(port), wire, probed, all_shared, packed)

@@ -8,7 +8,7 @@ from ..decision import tables
 from ..decision.core import Core
 from ..decision.model import Heartbeat, Phase, Role
 from ..health.proofs import Proof
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 
 #: The key of the proof that there is another gateway. Without it, nobody can force a failover.
 PEER = "peer"
@@ -20,7 +20,7 @@ HEALTH = "health"
 GUEST_LINK_GRACE_S = 2.0
 
 
-def no_peer(why: str, now: float) -> Proof:
+def build_no_peer_proof(why: str, now: float) -> Proof:
     """Return the failed readiness check for a cluster without a second gateway."""
     return Proof(PEER, Sentence("Heartbeats"), False, why, now)
 
@@ -29,17 +29,17 @@ def list_pair_proofs(core: Core, now: float) -> Iterator[Proof]:
     """Yield the readiness checks of the pair, as of the last heartbeat."""
     name = core.plan.peer_name
     if not core.plan.peer:
-        yield no_peer(Sentence("There is no other gateway in the cluster yet."), now)
+        yield build_no_peer_proof(Sentence("There is no other gateway in the cluster yet."), now)
         return
     beat = core.peer
     heard_at = core.peer_at
     if beat is None or heard_at is None or now - heard_at > core.plan.timing.path_down_s:
-        yield no_peer(Sentence("%(peer)s is unreachable.", peer=name), now)
+        yield build_no_peer_proof(Sentence("%(peer)s is unreachable.", peer=name), now)
         return
     yield Proof(PEER, Sentence("Heartbeats"), True, Sentence("%(peer)s is heard.", peer=name), heard_at)
 
     obstacles = list(_find_role_obstacles(core, beat))
-    text = joined(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
+    text = join_sentences(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
     yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
 
     yield _build_health_proof(core, beat, heard_at)

@@ -16,7 +16,7 @@ from ..health.alarms import Alarm
 from ..i18n.sentence import Sentence
 from ..linux.address_lease import SharedAddress, SharedRoute
 from ..linux.diversions import may_divert
-from ..linux.netlink import KernelAddress, family_of
+from ..linux.netlink import KernelAddress, get_address_family
 from ..linux.ping import EchoRequest, EchoSocket
 from ..linux.ports import forwards
 from ..linux.virtual_mac import device_name
@@ -216,7 +216,7 @@ class Routing:
     def _check_default_route(self, runtime: NodeRuntime) -> PortFault | None:
         if not self._holds_addresses and self._shares_default_route:
             return None
-        if device := runtime.requests.route_to(_OUTSIDE).device:
+        if device := runtime.requests.look_up_route(_OUTSIDE).device:
             self._uplinks[self._holds_addresses] = self._ports.get(device, "")
         elif port := self._uplinks.get(self._holds_addresses, self._uplinks.get(False)):
             return PortFault(
@@ -229,7 +229,7 @@ class Routing:
                 Sentence(
                     "Add the route again. If you enter it as a shared route, the agent restores it automatically."
                 ),
-                is_over=lambda: self._ports.get(runtime.requests.route_to(_OUTSIDE).device) == port,
+                is_over=lambda: self._ports.get(runtime.requests.look_up_route(_OUTSIDE).device) == port,
             )
         return None
 
@@ -238,7 +238,7 @@ class Routing:
             return None
         fault = None
         for guest in guests:
-            route = runtime.requests.route_to(guest.packed, address.interface.ip.packed)
+            route = runtime.requests.look_up_route(guest.packed, address.interface.ip.packed)
             if self._ports.get(route.device) == address.port:
                 return None
             if not route.local:
@@ -267,7 +267,7 @@ class Routing:
             return None
         fault = None
         for target in targets:
-            lookup = runtime.requests.route_to(target.packed)
+            lookup = runtime.requests.look_up_route(target.packed)
             if lookup.via == route.via.packed:
                 return None
             why = (
@@ -465,7 +465,7 @@ class Reachability:
 def _build_overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
     """Return the fault of an overlapping address. It is certain if guests are known in that part."""
     part = ip_interface(str(added)).network
-    guests = runtime.requests.neighbours(shared.index, family_of(part[0].packed))
+    guests = runtime.requests.neighbours(shared.index, get_address_family(part[0].packed))
     return PortFault(
         shared.port,
         Sentence(

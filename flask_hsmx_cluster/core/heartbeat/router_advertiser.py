@@ -24,12 +24,12 @@ from ..linux.router_advertisement import (
     AdvertisingSocket,
     OtherRouter,
     Solicitation,
+    derive_link_local,
     encode,
-    virtual_link_local,
 )
 from ..settings.model import Settings
 from . import topology
-from .devices import mac_of
+from .devices import get_mac_bytes
 
 #: Shortest and longest interval between unsolicited advertisements, s.
 MIN_INTERVAL_S = 200.0
@@ -296,11 +296,11 @@ def create_advertiser(settings: Settings, local_ports: Mapping[str, Port], devic
     :raises NetworkError: there is something to advertise, and no socket for it.
     """
     ports = {}
-    for name, advertisement in topology.advertisements_by_port(settings).items():
+    for name, advertisement in topology.build_advertisements(settings).items():
         if name in local_ports:
             carrier = devices.get(name, local_ports[name])
-            source = virtual_link_local(settings.cluster_id, name).ip
-            mac = mac_of(carrier)
+            source = derive_link_local(settings.cluster_id, name).ip
+            mac = get_mac_bytes(carrier)
             ports[name] = AdvertisedPort(
                 advertisement, source, local_ports[name].index, carrier.name, carrier.index, mac
             )

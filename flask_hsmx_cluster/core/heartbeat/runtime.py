@@ -20,8 +20,8 @@ from ..linux.netlink import (
     RTM_NEWLINK,
     KernelLink,
     RequestSocket,
-    kernel_address,
-    kernel_link,
+    parse_address,
+    parse_link,
 )
 from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
 from ..store.background_writer import StoreWriter
@@ -271,13 +271,13 @@ class NodeRuntime:
             elif kind in (RTM_NEWADDR, RTM_DELADDR):
                 self.reconciler.due_at = float("-inf")
                 if (active or kind == RTM_NEWADDR) and not needs_repair:
-                    address = kernel_address(body)
+                    address = parse_address(body)
                     needs_repair = address is not None and address.address in self.reconciler.shared
         if needs_repair:  # reconcile once, however many events arrived
             self.reconcile()
 
     def _handle_link_message(self, kind: int, body: memoryview) -> None:
-        link = kernel_link(body)
+        link = parse_link(body)
         if link is None:
             return
         for name, known in self.link_index.items():
@@ -447,7 +447,7 @@ class NodeRuntime:
         self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
         self._record_outage(announced_at, effect.released)
         if self.core.plan.peer and effect.term != self.core.start.adopt:
-            self.writer.do(lambda: self.writer.store.count_takeover())
+            self.writer.submit(lambda: self.writer.store.count_takeover())
 
     def _record_outage(self, announced_at: float, released: bool) -> None:
         """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""
@@ -569,7 +569,7 @@ class NodeRuntime:
             self.writer.store.terms.reserve(upto)
             self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
 
-        self.writer.keep("terms", write)
+        self.writer.submit_with_retry("terms", write)
 
     def peer_macs(self) -> dict[str, str]:
         """Return the MACs of the peer's virtual-IP ports as far as they are known, by port name."""
@@ -580,7 +580,7 @@ class NodeRuntime:
         """Once a second: reopen closed paths, probe the references, and report reserved terms."""
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
-            self.writer.keep("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
+            self.writer.submit_with_retry("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
         if self.core.role is Role.PASSIVE:
             self.services.feed_watchdog(now)  # an active gateway does this with each renewal
         for path in (*self.udp.values(), *self.former.values()):

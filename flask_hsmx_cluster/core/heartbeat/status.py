@@ -12,10 +12,10 @@ from ..decision.model import NEVER, REFUSED, ArbiterReply, ArbiterUse, Cause, Ca
 from ..health.alarms import Alarm, AlarmRegistry
 from ..health.snapshot import CommitStatus, Snapshot, StaleDataStatus
 from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStatus, RoleName, VirtualIPStatus
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from .datagram import DropReason
-from .proofs import list_pair_proofs, no_peer
+from .proofs import build_no_peer_proof, list_pair_proofs
 
 if TYPE_CHECKING:
     from ..health.data_freshness import DataFreshness
@@ -231,7 +231,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         yield Alarm(
             f"path_{name}",
             "critical" if is_critical else "warning",
-            joined([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
+            join_sentences([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
             Sentence("Check the cable of interface %(port)s on both gateways.", port=core.paths[name].path.port),
         )
     for name, path in core.paths.items():
@@ -312,7 +312,7 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
         yield Alarm(
             "stale_wait",
             "critical",
-            joined(
+            join_sentences(
                 [
                     Sentence(
                         "This gateway started alone and does not serve yet: %(peer)s may have newer data.", peer=peer
@@ -328,7 +328,7 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
         yield Alarm(
             "stale",
             "critical",
-            joined([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
+            join_sentences([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
             Sentence(
                 "%(peer)s is reachable. Its unreplicated writes go to quarantine as soon as its database is resynced.",
                 peer=peer,
@@ -381,7 +381,7 @@ def snapshot(
             "virtual_ips": [],
             "router_advertisements": [],
             "alarms": [],
-            "pair_proofs": [no_peer(NO_CLUSTER, boot_time_s())],
+            "pair_proofs": [build_no_peer_proof(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
                 "synchronous": False,

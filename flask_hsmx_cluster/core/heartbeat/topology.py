@@ -9,10 +9,10 @@ from ipaddress import IPv6Address, IPv6Network
 
 from ..decision.model import ArbiterUse, Path, Plan
 from ..linux.ports import Port
-from ..linux.router_advertisement import Advertisement, Prefix, virtual_link_local
+from ..linux.router_advertisement import Advertisement, Prefix, derive_link_local
 from ..linux.virtual_mac import virtual_mac
 from ..settings.keys import Key
-from ..settings.model import Settings, timing_of
+from ..settings.model import Settings, build_timing
 from ..values import Interface
 from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
 from .transport import UdpEnds
@@ -86,10 +86,7 @@ def planned_addresses(settings: Settings) -> list[PlannedAddress]:
     return [
         *(PlannedAddress(vip.address, vip.port, False, vip.virtual_mac) for vip in settings.virtual_ips),
         *(PlannedAddress(lan.address, lan.port, False, lan.port in virtual) for lan in settings.networks),
-        *(
-            PlannedAddress(virtual_link_local(settings.cluster_id, port), port, False, port in virtual)
-            for port in lans6
-        ),
+        *(PlannedAddress(derive_link_local(settings.cluster_id, port), port, False, port in virtual) for port in lans6),
         *(PlannedAddress(alias.address, alias.port, True, alias.port in virtual) for alias in settings.aliases),
     ]
 
@@ -102,7 +99,7 @@ def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
     return by_port
 
 
-def watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
+def list_watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return the addresses that are probed on each port, in an order that is the same on both gateways.
 
     A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
@@ -132,7 +129,7 @@ def list_reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> d
     return references
 
 
-def advertisements_by_port(settings: Settings) -> dict[str, Advertisement]:
+def build_advertisements(settings: Settings) -> dict[str, Advertisement]:
     """Return one router advertisement per port, covering all its networks."""
     advertisements: dict[str, Advertisement] = {}
     for lan in settings.networks:
@@ -155,7 +152,7 @@ def advertisements_by_port(settings: Settings) -> dict[str, Advertisement]:
 
 def watched_port_names(settings: Settings) -> tuple[str, ...]:
     """Return the ports that are watched."""
-    return tuple(watched_addresses(settings))
+    return tuple(list_watched_addresses(settings))
 
 
 def virtual_mac_of(settings: Settings, port: str) -> str:
@@ -208,7 +205,7 @@ def build_core_plan(
     """Return the settings that the core needs. :class:`Plan` describes the parameters."""
     settings = membership.settings
     peer = settings.peer_of(membership.node_id)
-    watched = watched_addresses(settings)
+    watched = list_watched_addresses(settings)
     ports = tuple(watched)
     return Plan(
         node=membership.node_id,
@@ -224,7 +221,7 @@ def build_core_plan(
         ports=ports,
         further_ports=tuple(shared_by_port(settings))[len(ports) :],
         addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
-        timing=timing_of(settings.advanced),
+        timing=build_timing(settings.advanced),
         revision=membership.revision,
         data=data,
         synchronous=synchronous,

@@ -19,7 +19,7 @@ class Watchdog:
         _notify_systemd(b"WATCHDOG=1")
 
 
-def ending() -> None:
+def notify_stopping() -> None:
     """Tell systemd that the agent is stopping, and switch its watchdog off. The unit's stop timeout applies."""
     _notify_systemd(b"STOPPING=1\nWATCHDOG_USEC=0")
 

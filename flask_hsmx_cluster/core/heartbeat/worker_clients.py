@@ -13,7 +13,7 @@ from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
 from ..decision.takeover import YIELD_TIMEOUT_S
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
-from ..logs import Trouble
+from ..logs import FailureLog
 from ..rpc.request import WorkerRequest
 from ..rpc.worker_api import (
     AcquireGrant,
@@ -57,7 +57,7 @@ class WorkerLink(Protocol):
     def fileno(self) -> int | None: ...
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool: ...
     def receive(self) -> Iterable[Json] | None: ...
-    def distrust(self) -> None: ...
+    def mark_broken(self) -> None: ...
 
 
 class DatabaseLink(WorkerLink, Protocol):
@@ -73,7 +73,7 @@ def _receive_events(link: WorkerLink | None, parse: Callable[[Json], list[events
     try:
         return [event for message in messages for event in parse(message)]
     except (AttributeError, KeyError, TypeError, ValueError, OverflowError):
-        link.distrust()  # the loop keeps the addresses, so it must not crash
+        link.mark_broken()  # the loop keeps the addresses, so it must not crash
         return None
 
 
@@ -94,7 +94,7 @@ class DatabaseClient:
         self.follower: FollowerReport | None = None
         self._filling_until = 0.0
         # Failures by request, because some requests are repeated with each heartbeat.
-        self._trouble: dict[str, Trouble] = {}
+        self._trouble: dict[str, FailureLog] = {}
 
     @property
     def shared(self) -> bool:
@@ -209,7 +209,7 @@ class DatabaseClient:
         if problem:
             self._trouble.setdefault(
                 verb,
-                Trouble(log, f"The database accepts {verb} again"),
+                FailureLog(log, f"The database accepts {verb} again"),
             ).failed(f"The database refused {verb}: {problem}")
         elif verb in self._trouble:
             self._trouble[verb].over()

@@ -46,18 +46,18 @@ class Sentence(str):
         return self if part == self else part
 
 
-def joined(parts: Iterable[str], separator: str = " ") -> Sentence:
+def join_sentences(parts: Iterable[str], separator: str = " ") -> Sentence:
     """Join the non-empty texts into one. Each part keeps its translation key."""
     values = {f"p{index}": part for index, part in enumerate(filter(None, parts))}
     return Sentence(separator.replace("%", "%%").join(f"%({name})s" for name in values), **values)
 
 
-def printable_only(text: str, replacement: str = "") -> str:
+def replace_unprintable(text: str, replacement: str = "") -> str:
     """Return untrusted text with each unprintable character replaced or dropped. A sentence loses its key."""
     return "".join(char if char.isprintable() else replacement for char in text)
 
 
-def keys_in(data: object) -> dict[str, Any]:
+def collect_sentence_keys(data: object) -> dict[str, Any]:
     """Return the translation key and values of each sentence in JSON-like data, by its English text."""
     keys = {}
     waiting = [data]
@@ -70,13 +70,13 @@ def keys_in(data: object) -> dict[str, Any]:
     return keys
 
 
-def with_keys(message: Mapping[str, object]) -> Mapping[str, object]:
+def add_sentence_keys(message: Mapping[str, object]) -> Mapping[str, object]:
     """Return a message with the translation keys of its sentences added, ready for JSON."""
-    keyed = {**message, "sentences": keys_in(message)}
+    keyed = {**message, "sentences": collect_sentence_keys(message)}
     return keyed if keyed["sentences"] and len(json.dumps(keyed, default=str)) <= MAX_SIZE else message
 
 
-def restored(data: Any, keys: object) -> Any:
+def restore_sentences(data: Any, keys: object) -> Any:
     """Turn the texts in JSON data back into sentences. A key that does not produce its text is ignored."""
     if not isinstance(keys, dict):
         return data

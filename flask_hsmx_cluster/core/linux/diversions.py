@@ -9,7 +9,7 @@ import struct
 import sys
 from ipaddress import IPv4Address, IPv6Address, ip_network
 
-from .netlink import RTM_GETROUTE, RequestSocket, attributes, family_of
+from .netlink import RTM_GETROUTE, RequestSocket, get_address_family, parse_attributes
 
 Address = IPv4Address | IPv6Address
 
@@ -33,7 +33,7 @@ def may_divert(requests: RequestSocket, source: Address, neighbour: Address, pre
     :param prefixlen: and ``device``: of that route.
     :raises NetworkError: the kernel did not answer.
     """
-    request = _HEADER.pack(family_of(neighbour.packed), 0, 0, 0, 0)
+    request = _HEADER.pack(get_address_family(neighbour.packed), 0, 0, 0, 0)
     rules = requests.query(_RTM_GETRULE, request, dump=True)
     if any(_rule_diverts(rule, source, neighbour) for rule in rules):
         return True
@@ -43,7 +43,7 @@ def may_divert(requests: RequestSocket, source: Address, neighbour: Address, pre
 
 def _rule_diverts(body: memoryview, source: Address, neighbour: Address) -> bool:
     _family, destination_length, source_length, table, flags = _HEADER.unpack_from(body)
-    attrs = attributes(body[_HEADER.size :])
+    attrs = parse_attributes(body[_HEADER.size :])
     if table in (_TABLE_DEFAULT, _TABLE_MAIN, _TABLE_LOCAL):
         return False
     matches = (
@@ -57,7 +57,7 @@ def _rule_diverts(body: memoryview, source: Address, neighbour: Address) -> bool
 
 def _route_diverts(body: memoryview, neighbour: Address, prefixlen: int, device: int) -> bool:
     _family, length, _source_length, table, _flags = _HEADER.unpack_from(body)
-    attrs = attributes(body[_HEADER.size :])
+    attrs = parse_attributes(body[_HEADER.size :])
     return (
         table == _TABLE_MAIN
         and length >= prefixlen

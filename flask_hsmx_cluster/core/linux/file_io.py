@@ -47,7 +47,7 @@ def write(path: Path, content: str | bytes, *, mode: int = 0o600, owner: int = -
         os.close(directory)
 
 
-def memory_file(name: str, *, inherited: bool = False, size: int = 0) -> int:
+def create_memory_file(name: str, *, inherited: bool = False, size: int = 0) -> int:
     """Return the descriptor of a new anonymous file in memory. It never reaches a disk and ends with its last user.
 
     :param name: only visible in ``/proc``.

@@ -13,7 +13,7 @@ from functools import lru_cache
 
 from ...errors import NetworkError, cause_of_errno
 from ..i18n.sentence import Sentence
-from .netlink import NLM_F_CREATE, NLM_F_EXCL, RequestSocket, attribute, pack_request
+from .netlink import NLM_F_CREATE, NLM_F_EXCL, RequestSocket, pack_attribute, pack_request
 from .packet_socket import FrameSender
 
 # From linux/rtnetlink.h, linux/pkt_sched.h, linux/pkt_cls.h and linux/tc_act/tc_mirred.h.
@@ -37,7 +37,7 @@ _ETH_P_ALL = 3
 #: Identifies our filter (``tc filter show dev lo egress``).
 _PRIORITY = 72
 _FILTER = _TC_MESSAGE.pack(_LOOPBACK_INDEX, 0, _EGRESS, _PRIORITY << 16 | socket.htons(_ETH_P_ALL))
-_QUEUE = _TC_MESSAGE.pack(_LOOPBACK_INDEX, _CLSACT_HANDLE, _CLSACT_PARENT, 0) + attribute(_TCA_KIND, b"clsact\0")
+_QUEUE = _TC_MESSAGE.pack(_LOOPBACK_INDEX, _CLSACT_HANDLE, _CLSACT_PARENT, 0) + pack_attribute(_TCA_KIND, b"clsact\0")
 
 
 class CannotInject(NetworkError):
@@ -88,7 +88,9 @@ def _build_redirect_filter(device: int, source_mac: bytes) -> bytearray:
     keys = key.pack(b"\xff" * 4, source_mac[:4], -8) + key.pack(b"\xff" * 2, source_mac[4:], -4)
     selector = struct.pack("=BxB13x", _TC_U32_TERMINAL, 2) + keys
     parameters = struct.pack("=8xi8xiI", _TC_ACT_STOLEN, _TCA_INGRESS_REDIR, device)
-    action = attribute(_TCA_KIND, b"mirred\0") + attribute(_TCA_OPTIONS, attribute(_TCA_MIRRED_PARMS, parameters))
-    options = attribute(_TCA_U32_SEL, selector) + attribute(_TCA_U32_ACT, attribute(1, action))
-    body = _FILTER + attribute(_TCA_KIND, b"u32\0") + attribute(_TCA_OPTIONS, options)
+    action = pack_attribute(_TCA_KIND, b"mirred\0") + pack_attribute(
+        _TCA_OPTIONS, pack_attribute(_TCA_MIRRED_PARMS, parameters)
+    )
+    options = pack_attribute(_TCA_U32_SEL, selector) + pack_attribute(_TCA_U32_ACT, pack_attribute(1, action))
+    body = _FILTER + pack_attribute(_TCA_KIND, b"u32\0") + pack_attribute(_TCA_OPTIONS, options)
     return pack_request(_RTM_NEWTFILTER, NLM_F_CREATE | NLM_F_EXCL, body)

@@ -173,12 +173,12 @@ def pack_request(kind: int, flags: int, body: bytes) -> bytearray:
     return bytearray(_HEADER.pack(_HEADER.size + len(body), kind, flags | NLM_F_REQUEST, 0, 0) + body)
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def pack_attribute(kind: int, value: bytes) -> bytes:
     """Return an attribute with its header and padding."""
     return _ATTRIBUTE.pack(_ATTRIBUTE.size + len(value), kind) + value + bytes(-len(value) % 4)
 
 
-def family_of(address: bytes) -> int:
+def get_address_family(address: bytes) -> int:
     """Return the address family of a packed address."""
     return socket.AF_INET if len(address) == 4 else socket.AF_INET6
 
@@ -296,26 +296,28 @@ class RequestSocket:
 
     def carriers(self) -> dict[str, KernelLink]:
         """Return all ports by name, bypassing pyroute2's slow parser."""
-        links = (kernel_link(body) for body in self._dump_bodies(LinkMessage(), RTM_GETLINK))
+        links = (parse_link(body) for body in self._dump_bodies(LinkMessage(), RTM_GETLINK))
         return {link.name: link for link in links if link}
 
     def addresses(self) -> list[KernelAddress]:
         """Return all addresses. There may be a thousand, for which pyroute2 would take 0.2 s."""
-        addresses = (kernel_address(body) for body in self._dump_bodies(AddressMessage(), RTM_GETADDR))
+        addresses = (parse_address(body) for body in self._dump_bodies(AddressMessage(), RTM_GETADDR))
         return [address for address in addresses if address]
 
-    def route_to(self, address: bytes, source: bytes = b"", incoming: int = 0) -> KernelRoute:
+    def look_up_route(self, address: bytes, source: bytes = b"", incoming: int = 0) -> KernelRoute:
         """Look up the route to a packed address, including policy rules.
 
         :param source: the packet's source. Without ``incoming``, it must be an address of this machine.
         :param incoming: index of the interface on which a packet to be forwarded arrives.
         :raises NetworkError: the kernel did not answer.
         """
-        request = _ROUTE.pack(family_of(address), 8 * len(address), 8 * len(source), 0) + attribute(_RTA_DST, address)
+        request = _ROUTE.pack(get_address_family(address), 8 * len(address), 8 * len(source), 0) + pack_attribute(
+            _RTA_DST, address
+        )
         if source:
-            request += attribute(_RTA_SRC, source)
+            request += pack_attribute(_RTA_SRC, source)
         if incoming:
-            request += attribute(_RTA_IIF, incoming.to_bytes(4, sys.byteorder))
+            request += pack_attribute(_RTA_IIF, incoming.to_bytes(4, sys.byteorder))
         replies = self.query(RTM_GETROUTE, request)
         return _parse_route(replies[0]) if replies else KernelRoute(0)
 
@@ -327,7 +329,7 @@ class RequestSocket:
         addresses = []
         for body in self.query(RTM_GETNEIGH, NEIGHBOUR.pack(family, 0, 0), dump=True):
             _family, index, _state = NEIGHBOUR.unpack_from(body)
-            attrs = attributes(body[NEIGHBOUR.size :])
+            attrs = parse_attributes(body[NEIGHBOUR.size :])
             if index == device and NDA_LLADDR in attrs:
                 addresses.append(attrs[NDA_DST])
         return addresses
@@ -367,14 +369,14 @@ def has_carrier(flags: int) -> bool:
     return bool(flags & _IFF_UP and flags & _IFF_LOWER_UP)
 
 
-def kernel_link(body: memoryview) -> KernelLink | None:
+def parse_link(body: memoryview) -> KernelLink | None:
     """Parse a link message. Return None for a bridge's messages, which report membership instead of carrier."""
     family, _type, index, flags, _change = _LINK.unpack_from(body)
     if family != socket.AF_UNSPEC:
         return None
-    attrs = attributes(body[_LINK.size :])
+    attrs = parse_attributes(body[_LINK.size :])
     name = attrs.get(_IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace")
-    info = attributes(memoryview(attrs.get(_IFLA_LINKINFO, b"")))
+    info = parse_attributes(memoryview(attrs.get(_IFLA_LINKINFO, b"")))
     master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
     part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
     return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), has_carrier(flags), part_of)
@@ -382,15 +384,15 @@ def kernel_link(body: memoryview) -> KernelLink | None:
 
 def _parse_route(body: memoryview) -> KernelRoute:
     _family, _prefixlen, _source_length, kind = _ROUTE.unpack_from(body)
-    attrs = attributes(body[_ROUTE.size :])
+    attrs = parse_attributes(body[_ROUTE.size :])
     device = int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder)
     return KernelRoute(device, kind == _RTN_LOCAL, attrs.get(_RTA_GATEWAY, b""), attrs.get(_RTA_PREFSRC, b""))
 
 
-def kernel_address(body: memoryview) -> KernelAddress | None:
+def parse_address(body: memoryview) -> KernelAddress | None:
     """Parse an address message; None if it is malformed."""
     family, prefixlen, _flags, _scope, index = _ADDRESS.unpack_from(body)
-    attrs = attributes(body[_ADDRESS.size :])
+    attrs = parse_attributes(body[_ADDRESS.size :])
     try:
         local = attrs.get(_IFA_LOCAL) or attrs[_IFA_ADDRESS]
         text = socket.inet_ntop(family, local)
@@ -401,7 +403,7 @@ def kernel_address(body: memoryview) -> KernelAddress | None:
     return KernelAddress(index, text, prefixlen, None if valid == _FOREVER else valid, peer)
 
 
-def attributes(body: memoryview) -> dict[int, bytes]:
+def parse_attributes(body: memoryview) -> dict[int, bytes]:
     """Return a message's attributes by type. Nested attributes stay unparsed."""
     by_type: dict[int, bytes] = {}
     offset = 0

@@ -71,7 +71,7 @@ def replace_table(name: str, body: str) -> None:
     run("nft", "-f", "-", stdin=build_replace_script(name, body))
 
 
-def listed(name: str) -> str:
+def list_table(name: str) -> str:
     """Return the listing of an ``inet`` table; empty if it does not exist.
 
     :raises ToolFailed: it cannot be read.
@@ -93,7 +93,7 @@ def ruleset() -> Any:
         ) from None
 
 
-def checked_address(text: object) -> Address:
+def validate_address(text: object) -> Address:
     """Parse an IP address, so that it is safe to write into a configuration.
 
     :raises ToolFailed: it is invalid.
@@ -109,7 +109,7 @@ def checked_address(text: object) -> Address:
         ) from None
 
 
-def checked_port(name: object) -> str:
+def validate_port(name: object) -> str:
     """Validate an interface name, so that it is safe to write into a configuration.
 
     :raises ToolFailed: it is invalid.
@@ -140,7 +140,7 @@ def own_addresses() -> list[Address]:
         ) from None
 
 
-def matching(keyword: str, addresses: list[Address]) -> list[str]:
+def build_address_matches(keyword: str, addresses: list[Address]) -> list[str]:
     """Return one ``saddr`` or ``daddr`` match for each address family."""
     families = {"ip": IPv4Address, "ip6": IPv6Address}
     by_family = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}

@@ -162,14 +162,14 @@ class PortSocket:
         """Return the frames that have arrived, at most :data:`FRAMES_PER_TURN`; malformed ones are left out."""
         frames: list[Frame] = []
         for data in self._inbox.take(FRAMES_PER_TURN):
-            frame = parse(data)
+            frame = parse_frame(data)
             # A clone may share our MAC. Only the signed payload distinguishes its heartbeats from ours.
             if isinstance(frame, HeartbeatFrame) or (frame is not None and data[6:12] != self.mac):
                 frames.append(frame)
         return frames
 
 
-def parse(data: bytes) -> Frame | None:
+def parse_frame(data: bytes) -> Frame | None:
     """Parse a frame; None if it is malformed or irrelevant."""
     source = data[6:12]
     ethertype = data[12:14]

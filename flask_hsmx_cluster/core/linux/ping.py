@@ -79,10 +79,10 @@ class EchoSocket:
 
 @lru_cache(maxsize=64)  # the same pings are sent each second
 def _build_packets_cached(echo: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
-    return tuple(packets(echo, token, insist))
+    return tuple(build_packets(echo, token, insist))
 
 
-def packets(echo: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
+def build_packets(echo: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, bytes]]:
     ipv4 = len(echo.target) == 4
     if insist and ipv4:
         request = struct.pack("!HHBBH", 1, _ETH_IPV4, 6, 4, 1)
@@ -99,11 +99,11 @@ def packets(echo: EchoRequest, token: int, insist: bool) -> Iterator[tuple[int, 
 
 def _wrap_in_ip(echo: EchoRequest, protocol: int, payload: bytes) -> tuple[int, bytes]:
     if len(echo.target) == 16:
-        return _ETH_IPV6, ip_packet(echo.source, echo.target, protocol, payload, hops=255)
-    return _ETH_IPV4, ip_packet(echo.source, echo.target, protocol, payload, hops=64)
+        return _ETH_IPV6, build_ip_packet(echo.source, echo.target, protocol, payload, hops=255)
+    return _ETH_IPV4, build_ip_packet(echo.source, echo.target, protocol, payload, hops=64)
 
 
-def ip_packet(
+def build_ip_packet(
     source: bytes, target: bytes, protocol: int, payload: bytes, hops: int, may_fragment: bool = True
 ) -> bytes:
     """Return an ICMP or TCP packet between packed addresses, with its checksums."""

@@ -12,7 +12,7 @@ from ipaddress import IPv4Network, IPv6Network, ip_interface
 from pathlib import Path
 
 from ...errors import NetworkError, cause_of
-from ..i18n.sentence import Sentence, printable_only
+from ..i18n.sentence import Sentence, replace_unprintable
 from ..values import Interface
 from .netlink import NLM_F_DUMP, NLM_F_REQUEST, RequestSocket, has_carrier, split_messages
 
@@ -90,7 +90,7 @@ def read_ports(requests: RequestSocket) -> list[Port]:
 def _make_printable(name: str | bytes) -> str:
     """Make an interface name printable; Linux allows almost any bytes. An altered name is invalid in settings."""
     text = name.decode(errors="replace") if isinstance(name, bytes) else name
-    return printable_only(text, "\N{REPLACEMENT CHARACTER}")
+    return replace_unprintable(text, "\N{REPLACEMENT CHARACTER}")
 
 
 #: Sysctls of a port that carries a shared address.

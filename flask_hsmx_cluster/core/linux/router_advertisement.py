@@ -19,8 +19,8 @@ from ..i18n.sentence import Sentence
 #: Three times the longest advertisement interval (RFC 4861).
 ROUTER_LIFETIME_S = 1800
 #: Preferred and valid lifetime of a prefix (RFC 9096).
-PREFERRED_S = 2700
-VALID_S = 5400
+PREFERRED_LIFETIME_S = 2700
+VALID_LIFETIME_S = 5400
 HOP_LIMIT = 64
 #: Messages read per loop iteration.
 MESSAGES_PER_TURN = 16
@@ -82,7 +82,7 @@ class OtherRouter:
     lifetime_s: int
 
 
-def virtual_link_local(cluster_id: str, port: str) -> IPv6Interface:
+def derive_link_local(cluster_id: str, port: str) -> IPv6Interface:
     """Derive a port's shared link-local address, which is the same on both gateways."""
     digest = hashlib.sha256(f"{cluster_id} {port} link-local".encode()).digest()
     return IPv6Interface((b"\xfe\x80" + bytes(6) + digest[:8], 64))
@@ -104,8 +104,8 @@ def encode(content: Advertisement, mac: bytes, lifetime_s: int) -> bytes:
                 4,
                 prefix.network.prefixlen,
                 0x80 | 0x40 * prefix.autonomous,
-                VALID_S,
-                0 if prefix.ended else PREFERRED_S,
+                VALID_LIFETIME_S,
+                0 if prefix.ended else PREFERRED_LIFETIME_S,
                 0,
                 prefix.network.network_address.packed,
             )

@@ -86,7 +86,7 @@ class Cluster:
                 [Sentence("the machine id or the network cards differ from those in the node store")],
             )
 
-    def become_own_machine(self) -> None:
+    def reset_cloned_identity(self) -> None:
         """Give a cloned gateway an identity of its own, before it creates or joins a cluster."""
         if self._copied:
             self.renew_identity()
@@ -145,7 +145,7 @@ class Cluster:
         settings = self.settings()
         return settings.peer_of(self.node_id) if settings else None
 
-    def require_unformed(self) -> None:
+    def require_standalone(self) -> None:
         """Raise :class:`RequestRefused` if this gateway is in a cluster."""
         if self.revision_state() is not None:
             raise RequestRefused(
@@ -182,7 +182,7 @@ class Cluster:
             if node_id != self.node_id
         )
 
-    def best_first(self, kinds: Iterable[str], paths: Iterable[PathStatus]) -> list[str]:
+    def sort_links_by_health(self, kinds: Iterable[str], paths: Iterable[PathStatus]) -> list[str]:
         """Return the link kinds, best first: healthy links, links that drop large packets, silent links.
 
         :param paths: the heartbeat paths from the snapshot.
@@ -260,7 +260,7 @@ class Cluster:
         former = self.membership()
         for listener in self.address_listeners:
             listener.follow_settings(revision_state)
-        wanted = interfaces_config.configured_addresses(revision_state.applied.settings.interfaces, self.node_id)
+        wanted = interfaces_config.get_configured_addresses(revision_state.applied.settings.interfaces, self.node_id)
         with self._own.change(wanted):
             try:
                 self._heartbeat.apply(self.membership(revision_state, keys or (), claim))
@@ -269,7 +269,8 @@ class Cluster:
                 self._restore_membership(former)
                 raise
         self._reapply_shared(
-            interfaces_config.configured_addresses(former.settings.interfaces, self.node_id) if former else {}, wanted
+            interfaces_config.get_configured_addresses(former.settings.interfaces, self.node_id) if former else {},
+            wanted,
         )
 
     def reapply(self) -> None:
@@ -332,7 +333,7 @@ class Cluster:
             revision_state = self.revision_state()
             settings = revision_state.applied.settings if revision_state else None
             return self._own.restore(
-                interfaces_config.configured_addresses(settings.interfaces, self.node_id) if settings else None
+                interfaces_config.get_configured_addresses(settings.interfaces, self.node_id) if settings else None
             )
 
     def resume(self) -> None:
@@ -362,7 +363,7 @@ class Cluster:
         )
 
 
-def new_key(former: Sequence[Key] = ()) -> Key:
+def generate_cluster_key(former: Sequence[Key] = ()) -> Key:
     """Return a new cluster key whose id differs from those of the former keys."""
     used = {key.key_id for key in former}
     return Key(next(number for number in range(1, 256) if number not in used), secrets.token_bytes(32))

@@ -23,7 +23,7 @@ from typing import Any
 from ...errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..agent_config import AgentConfig
 from ..heartbeat.selector import LoopEnded
-from ..i18n.sentence import Sentence, with_keys
+from ..i18n.sentence import Sentence, add_sentence_keys
 from ..linux.clock import boot_time_s
 from ..rpc import user
 from ..rpc.client import MAX_LINE, SEE_LOG, read_json
@@ -170,11 +170,11 @@ class ControlServer:
                     Sentence("User id %(uid)s may not use the control socket.", uid=uid),
                     Sentence("Name it in HSMX_CLUSTER_ALLOWED_UIDS."),
                 )
-            verb, arguments, name = _parse(_read_line(connection, self._slow_callers[uid]))
+            verb, arguments, name = _parse_request(_read_line(connection, self._slow_callers[uid]))
             request = self._dispatcher.read(verb, arguments)
             if not self._buckets[uid, self._classify_source(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
-            with user.acting(name):
+            with user.act_as(name):
                 return {"ok": True, "result": self._dispatch(request) or {}}
         except LoopEnded:
             raise
@@ -235,7 +235,7 @@ class _TokenBucket:
             return True
 
 
-def _parse(line: bytes) -> tuple[str, dict[str, Any], object]:
+def _parse_request(line: bytes) -> tuple[str, dict[str, Any], object]:
     """Return the verb and the unchecked arguments of a request, and the user that it names.
 
     :raises RequestRefused: it is malformed.
@@ -300,7 +300,7 @@ def _read_caller_uid(connection: socket.socket) -> int:
 
 
 def _send_reply(connection: socket.socket, answer: Mapping[str, object]) -> None:
-    line = json.dumps(with_keys(answer)).encode() + b"\n"
+    line = json.dumps(add_sentence_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # the client would not read a longer line
         error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))
         log.error("An answer of %d bytes was not sent", len(line))

@@ -8,14 +8,14 @@ from contextlib import suppress
 from ...errors import ClusterError, RequestRefused
 from ..health.status import FailoverResult
 from ..heartbeat.interface import HeartbeatService
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import Moment
 from ..rpc import user
 from ..rpc.dispatch import handles
 from ..store.store import NodeStore
 from . import api
 from .cluster import Cluster
-from .manager import DORMANT_S, Manager
+from .manager import DORMANT_INTERVAL_S, Manager
 from .peer import PeerRPC
 from .peer_maintenance import PeerMaintenance
 from .readiness import ReadinessManager
@@ -62,7 +62,7 @@ class FailoverManager(Manager):
     def periodic_jobs(self) -> Periodic:
         return {
             FAILBACK_JOB: (
-                lambda: FAILBACK_INTERVAL_S if self._has_preferred_gateway() else DORMANT_S,
+                lambda: FAILBACK_INTERVAL_S if self._has_preferred_gateway() else DORMANT_INTERVAL_S,
                 self._update_failback_block,
             ),
             "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
@@ -170,9 +170,11 @@ class FailoverManager(Manager):
         """Block the failback while a manager objects, or a failover would not work."""
         if not self._has_preferred_gateway():
             return "no gateway is preferred"
-        obstacle = next(filter(None, (manager.failback_obstacle() for manager in self._managers)), "")
+        obstacle = next(filter(None, (manager.find_failback_obstacle() for manager in self._managers)), "")
         if not obstacle and not (readiness := self._readiness.watch(self._heartbeat.snapshot())).ready:
-            obstacle = Sentence("a failover is not proven to work (%(reasons)s)", reasons=joined(readiness.reasons()))
+            obstacle = Sentence(
+                "a failover is not proven to work (%(reasons)s)", reasons=join_sentences(readiness.reasons())
+            )
         self._heartbeat.block_failback(obstacle)
         return obstacle or "a failback is allowed"
 

@@ -49,7 +49,7 @@ class NodeHandlers:
 
     @handles(api.RelayPeerMessage)
     def relay_peer_message(self, request: api.RelayPeerMessage) -> api.RelayedMessage:
-        return answer_relayed(request.message, lambda message: self._rpc.answer(message, request.address))
+        return answer_relayed_message(request.message, lambda message: self._rpc.answer(message, request.address))
 
     @handles(api.Ping)
     def ping(self) -> None:
@@ -60,7 +60,7 @@ class NodeHandlers:
         self._store.attribution.expect(request.action)
 
 
-def answer_relayed(encoded: str, answer: Callable[[bytes], bytes]) -> api.RelayedMessage:
+def answer_relayed_message(encoded: str, answer: Callable[[bytes], bytes]) -> api.RelayedMessage:
     """Answer a message that the web app has relayed in base64."""
     try:
         message = base64.b64decode(encoded, validate=True)

@@ -18,7 +18,7 @@ from ..agent_config import AgentConfig
 from ..decision.model import Cause, CauseKind
 from ..heartbeat.interface import HeartbeatService
 from ..i18n.sentence import Sentence
-from .manager import DORMANT_S, Manager
+from .manager import DORMANT_INTERVAL_S, Manager
 from .scheduler import Periodic
 
 DISK_JOB = "check the disk"
@@ -50,7 +50,7 @@ class HealthChecks(Manager):
         jobs: Periodic = {DISK_JOB: (DISK_INTERVAL_S, self.check_disk)}
         if url := self._config.database_url:
             # SQLite has no server that could fail.
-            interval_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
+            interval_s = DORMANT_INTERVAL_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
             jobs[DATABASE_JOB] = (interval_s, partial(self.check_database, url))
         return jobs
 
@@ -62,7 +62,7 @@ class HealthChecks(Manager):
 
     def check_database(self, url: str) -> str:
         is_silent, state = probe_database(url)
-        faults = () if is_silent else (manager.database_fault() for manager in self._managers)
+        faults = () if is_silent else (manager.find_database_fault() for manager in self._managers)
         fault = next(filter(None, faults), "")
         self._heartbeat.report_health(Cause(CauseKind.DATABASE), is_silent or bool(fault))
         return fault or state

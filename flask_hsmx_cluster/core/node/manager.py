@@ -23,7 +23,7 @@ W = TypeVar("W", bound=WorkerProcess)
 #: How long a starting agent waits for a worker, s. It must adopt its addresses before their lease ends.
 START_TIMEOUT_S = 1.0
 #: Interval of a job that has no work in this configuration, s. Waking a job costs more than most jobs do.
-DORMANT_S = 60.0
+DORMANT_INTERVAL_S = 60.0
 
 
 class Manager:
@@ -31,7 +31,7 @@ class Manager:
 
     #: The names of the jobs that must run while the others hang on a link or a database.
     URGENT_JOBS: ClassVar[tuple[str, ...]] = ()
-    #: The names of the jobs that pause for :data:`DORMANT_S` without work. See :meth:`wake_condition`.
+    #: The names of the jobs that pause for :data:`DORMANT_INTERVAL_S` without work. See :meth:`wake_condition`.
     DORMANT_JOBS: ClassVar[tuple[str, ...]] = ()
 
     # -- life cycle and jobs ----------------------------------------------------------------------------------
@@ -54,10 +54,10 @@ class Manager:
         """Return a value whose change wakes all dormant jobs, as a change of the settings does."""
         return None
 
-    def notice_role(self) -> None:
+    def on_role_change(self) -> None:
         """Called when this gateway has become active or passive."""
 
-    def notice_leave(self) -> None:
+    def on_leave(self) -> None:
         """This gateway has left its cluster. Clean up at once: the agent may be stopped next."""
 
     # -- a failover on request --------------------------------------------------------------------------------
@@ -72,7 +72,7 @@ class Manager:
     def prepare_handover(self) -> None:
         """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
 
-    def failback_obstacle(self) -> str:
+    def find_failback_obstacle(self) -> str:
         """Return why the preferred gateway must not take over now; empty if it may."""
         return ""
 
@@ -82,7 +82,7 @@ class Manager:
         """Return the directories on whose disks this gateway depends."""
         return []
 
-    def database_fault(self) -> str:
+    def find_database_fault(self) -> str:
         """Return why the host's database cannot serve although it answers; empty if it can."""
         return ""
 
@@ -151,16 +151,16 @@ class WorkerManager(Manager, Generic[W]):
     def start(self) -> None:
         """Set the worker up before the gateway can become active. After a failure the job tries again."""
         try:
-            self._first_set_up()
+            self._set_up_at_start()
         except (ClusterError, OSError) as error:
             level, text = self.NOT_READY
             log.log(level, "%s: %s", text, error)
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         """Override this if a takeover needs the worker."""
 
     @contextmanager
-    def _setting_up(self) -> Iterator[None]:
+    def _lock_for_setup(self) -> Iterator[None]:
         """Hold the worker's lock, and record a failure for the status."""
         with self._lock:
             try:

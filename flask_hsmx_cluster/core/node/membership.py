@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from ...errors import ClusterError, Replaced
 from ..health.alarms import Alarm
 from ..heartbeat.interface import HeartbeatService
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..store.store import NodeStore
 from .cluster import Cluster
@@ -123,7 +123,7 @@ class MembershipManager(Manager):
                 "settings_not_in_force",
                 "critical",
                 Sentence("The cluster settings are not in force on this gateway: %(why)s", why=exclusion.message),
-                joined([exclusion.remedy, RETRIED]),
+                join_sentences([exclusion.remedy, RETRIED]),
             )
         if self._cluster.foreign:
             yield Alarm(

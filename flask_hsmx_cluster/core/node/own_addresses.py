@@ -31,7 +31,7 @@ from ..linux import file_io
 from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
 from ..linux.ports import Port, read_ports, write_sysctl
 from ..linux.virtual_mac import is_virtual
-from ..settings.addressing import address_fault
+from ..settings.addressing import find_address_fault
 from ..values import Interface
 
 _ALREADY_GONE_ERRORS = frozenset({errno.EADDRNOTAVAIL, errno.ENODEV})
@@ -238,7 +238,7 @@ class OwnAddresses:
         replaced = {
             port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MAX_REPLACED:]
             if port in former.replaced
-            else tuple(address for address in present.get(port, ()) if not address_fault(address))
+            else tuple(address for address in present.get(port, ()) if not find_address_fault(address))
             for port in wanted
         }
         return WantedAddresses(True, wanted, replaced)

@@ -12,7 +12,7 @@ from typing import Any
 from ...errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from ..agent_config import AgentConfig
 from ..heartbeat.interface import HeartbeatService
-from ..i18n.sentence import Sentence, with_keys
+from ..i18n.sentence import Sentence, add_sentence_keys
 from ..rpc import http_client, user
 from ..rpc.client import read_json, result_from_dict
 from ..rpc.dispatch import Dispatcher, UnknownRequest
@@ -117,8 +117,8 @@ class PeerRPC:
         snapshot = self._heartbeat.snapshot()
 
         def routes(of: Settings) -> list[PeerRoute]:
-            by_kind = routes_between(of, node_id, peer.node_id)
-            return [by_kind[kind] for kind in cluster.best_first(by_kind, snapshot["paths"])]
+            by_kind = list_peer_routes(of, node_id, peer.node_id)
+            return [by_kind[kind] for kind in cluster.sort_links_by_health(by_kind, snapshot["paths"])]
 
         candidates = routes(settings)
         if revision_state.there is not None:  # the peer accepts requests from the link addresses in its own settings
@@ -202,7 +202,7 @@ class PeerRPC:
         store = self._store
         foreign = self._cluster.foreign or self._cluster.replaced
         try:
-            receiver = self._receiver_of(self._cluster.node_id)
+            receiver = self._get_receiver(self._cluster.node_id)
             retired = open_with_retired_key(data, () if foreign else store.retired_keys())
             if retired is not None:
                 self._count_refusal(SealProblem.RETIRED_KEY)
@@ -216,7 +216,7 @@ class PeerRPC:
         if request.stale:
             return receiver.seal_challenge(request)
         result = self._add_own_info(self._dispatch(request, address))
-        answer = receiver.seal_answer(request, json.dumps(with_keys(result)).encode())
+        answer = receiver.seal_answer(request, json.dumps(add_sentence_keys(result)).encode())
         self._answered.append((data, address, answer))
         return answer
 
@@ -250,7 +250,7 @@ class PeerRPC:
                 )
             checked = declaration.from_json(arguments)
             checked.note_sender(request.sender)
-            with user.acting(data.get("user")):
+            with user.act_as(data.get("user")):
                 return {"ok": True, "result": write(self.handlers.dispatch(checked)) or {}}
         except ClusterError as error:
             return _build_error_reply(error)
@@ -275,7 +275,7 @@ class PeerRPC:
         settings = self._cluster.settings()
         return settings is not None and any(node.node_id == node_id for node in settings.nodes)
 
-    def _receiver_of(self, node_id: str) -> Receiver:
+    def _get_receiver(self, node_id: str) -> Receiver:
         with self._lock:
             if self._receiver is None or self._receiver.node_id != node_id:
                 self._receiver = Receiver(node_id)
@@ -298,7 +298,7 @@ class PeerRPC:
             self._store.note_peer(info)
 
 
-def routes_between(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
+def list_peer_routes(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:
     """Return the routes to the peer by kind of link: sync first, then backup, then service."""
     order = {"sync": 0, "backup": 1, "service": 2}
     return {

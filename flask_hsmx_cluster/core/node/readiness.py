@@ -15,7 +15,7 @@ from ..health.snapshot import Snapshot
 from ..health.status import PeerStatus
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import UnknownRequest, handles
 from ..store.sqlite import StoreError
@@ -74,7 +74,7 @@ class ReadinessManager(Manager):
         self._failure = ""  # why the last request has failed
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (POLL_INTERVAL_S, self.ask_peer)}
+        return {JOB: (POLL_INTERVAL_S, self.fetch_peer_proofs)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
         """Return the failover readiness from the known proofs, without waiting.
@@ -108,7 +108,7 @@ class ReadinessManager(Manager):
         """
         began_at = boot_time_s()
         while True:
-            self.ask_peer()
+            self.fetch_peer_proofs()
             if self._failure:
                 self._answer = None  # a failover needs a fresh report
             readiness = self.evaluate(self._heartbeat.snapshot())
@@ -138,7 +138,7 @@ class ReadinessManager(Manager):
         if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
             raise _build_refusal(Readiness(failed))
 
-    def ask_peer(self) -> str:
+    def fetch_peer_proofs(self) -> str:
         """Fetch the other gateway's proofs."""
         snapshot = self._heartbeat.snapshot()
         if not _is_peer_alive(snapshot["peer"]):
@@ -210,7 +210,7 @@ class ReadinessManager(Manager):
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
-            text = Sentence("Only the active gateway declares these: %(parts)s.", parts=joined(missing, ", "))
+            text = Sentence("Only the active gateway declares these: %(parts)s.", parts=join_sentences(missing, ", "))
             yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
 
 
@@ -224,7 +224,9 @@ def _build_refusal(readiness: Readiness) -> RequestRefused:
         remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
     else:
         remedy = Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk.")
-    return RequestRefused(Sentence("A failover would not work now. %(why)s", why=joined(readiness.reasons())), remedy)
+    return RequestRefused(
+        Sentence("A failover would not work now. %(why)s", why=join_sentences(readiness.reasons())), remedy
+    )
 
 
 def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:

@@ -25,7 +25,7 @@ from apscheduler.triggers.interval import IntervalTrigger
 from ...errors import ClusterError, cause_of
 from ..health.status import JobStatus
 from ..linux.clock import boot_time_s
-from ..logs import Trouble
+from ..logs import FailureLog
 
 log = logging.getLogger(__name__)
 #: Threads for jobs: the heartbeat has one for itself.
@@ -64,10 +64,10 @@ class JobState:
     took_s: float | None = None
     result: str = "has not run yet"
     again: bool = False
-    trouble: Trouble = field(init=False)
+    trouble: FailureLog = field(init=False)
 
     def __post_init__(self) -> None:
-        self.trouble = Trouble(log, f"Job {self.name} succeeds again")
+        self.trouble = FailureLog(log, f"Job {self.name} succeeds again")
 
 
 class Jobs:

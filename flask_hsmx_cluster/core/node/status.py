@@ -8,12 +8,12 @@ from typing import Any
 
 from ...version import PROTOCOL, __version__
 from ..agent_config import AgentConfig
-from ..health.alarms import CauseFilter
+from ..health.alarms import RootCauseFilter
 from ..health.log import AlarmLog
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import SECTIONS, AlarmStatus, Content, JobStatus, NodeStatus, PeerStatus, Section, Status
 from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.proofs import no_peer
+from ..heartbeat.proofs import build_no_peer_proof
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
@@ -60,7 +60,7 @@ class StatusReporter(Manager):
         self._job_status = job_status
         self._providers: dict[Section[Any], BoundMethod] = {}
         self._alarm_log = AlarmLog()
-        self._cause_filter = CauseFilter()
+        self._cause_filter = RootCauseFilter()
         self.active_gateway = ActiveGateway(rpc, self._take_snapshot)
 
     def add_provider(self, part: object) -> None:
@@ -129,7 +129,7 @@ class StatusReporter(Manager):
                 "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
             }
             reason = Sentence("The cluster settings are not in force on this gateway.")
-            snapshot["pair_proofs"] = [no_peer(reason, boot_time_s())]
+            snapshot["pair_proofs"] = [build_no_peer_proof(reason, boot_time_s())]
         return snapshot
 
     def _describe_node(self, snapshot: Snapshot) -> NodeStatus:

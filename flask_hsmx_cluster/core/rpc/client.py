@@ -31,9 +31,9 @@ from ...errors import (
     RequestRefused,
     cause_of,
 )
-from ..i18n.sentence import Sentence, restored
+from ..i18n.sentence import Sentence, restore_sentences
 from . import user
-from .request import VERBS, ControlRequest, Reply, unchecked_reply
+from .request import VERBS, ControlRequest, Reply, cast_reply
 
 #: Longest request or answer, bytes: it holds a message between the gateways in base64.
 MAX_LINE = 1024 * 1024
@@ -64,7 +64,7 @@ class ControlClient:
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
         """Send a request and return its reply. It raises as :meth:`call` does."""
-        return unchecked_reply(request, self.call(request.wire_name, **request.to_json()))
+        return cast_reply(request, self.call(request.wire_name, **request.to_json()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Call a verb by its name and return its result.
@@ -149,7 +149,7 @@ def result_from_dict(data: Any) -> dict[str, Any]:
     :raises ValueError: the answer is malformed.
     """
     try:
-        data = restored(data, data.get("sentences"))
+        data = restore_sentences(data, data.get("sentences"))
         if data["ok"]:
             result: dict[str, Any] = data["result"]
             if not isinstance(result, dict):

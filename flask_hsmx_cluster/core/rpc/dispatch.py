@@ -31,7 +31,7 @@ class BoundMethod(NamedTuple):
         return method(argument) if self.takes_argument else method()
 
 
-def mark(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
+def tag_method(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
     """Return a decorator that tags a method with a subject, for :func:`find_tagged_methods` to find."""
 
     def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
@@ -54,7 +54,7 @@ def handles(
     declaration: type[Request[Reply]],
 ) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
     """Decorator: this method answers a request. It takes the request, or nothing if it needs no argument."""
-    return mark(declaration)
+    return tag_method(declaration)
 
 
 class Dispatcher(Generic[_Channel]):

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 
 from ...errors import PeerUnavailable, RequestRefused, cause_of
-from ..i18n.sentence import Sentence, joined
+from ..i18n.sentence import Sentence, join_sentences
 from .client import MAX_MESSAGE
 from .http_tls import read_body
 
@@ -160,7 +160,7 @@ class _RouteAttempts(ExitStack):
         """Return the error that explains why no route has answered."""
         if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
             return self.refusal
-        why = joined(
+        why = join_sentences(
             (
                 Sentence("%(host)s: %(cause)s", host=route.remote, cause=_describe_error(error))
                 for route, error in self._errors.items()

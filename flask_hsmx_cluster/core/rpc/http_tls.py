@@ -21,7 +21,7 @@ def read_body(response: HTTPResponse, most: int) -> bytes:
     return bytes(memoryview(buffer)[: response.readinto(buffer)])
 
 
-def handshake_failure(error: OSError) -> str:
+def describe_handshake_failure(error: OSError) -> str:
     """Explain a failed TLS handshake, as a phrase that follows the server's name."""
     reason = getattr(error, "reason", None) or error.strerror or Sentence("no answer")
     if reason in OLD_TLS_VERSION:

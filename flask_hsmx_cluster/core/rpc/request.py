@@ -82,10 +82,10 @@ class Arguments:
 
     def to_json(self) -> Json:
         """Return the arguments that were given, in their JSON form."""
-        return {name: values.write(value) for name, value in vars(self).items() if name in arguments_of(type(self))}
+        return {name: values.write(value) for name, value in vars(self).items() if name in get_arguments(type(self))}
 
 
-def arguments_of(declaration: type[Arguments]) -> Mapping[str, Argument]:
+def get_arguments(declaration: type[Arguments]) -> Mapping[str, Argument]:
     """Return the declared arguments by name."""
     if declaration not in _ARGUMENTS:
         _ARGUMENTS[declaration] = _read_hints(declaration)
@@ -115,7 +115,7 @@ class Request(Arguments, Generic[Reply]):
         :raises RequestRefused: an argument is missing, or does not fit its type.
         """
         arguments = {}
-        for name, argument in arguments_of(cls).items():
+        for name, argument in get_arguments(cls).items():
             if name in data:
                 arguments[name] = cls._read_argument(name, argument, data[name])
             elif argument.required:
@@ -172,7 +172,7 @@ class PeerRequest(Request[Reply]):
         :raises ValueError: it does not fit.
         """
         reply_type = self.reply_type()
-        return unchecked_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
+        return cast_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
 
 
 class WorkerRequest(Request[Reply]):
@@ -236,13 +236,13 @@ class _LazyArguments(Mapping[str, Argument]):
         self._declaration = declaration
 
     def __getitem__(self, name: str) -> Argument:
-        return arguments_of(self._declaration)[name]
+        return get_arguments(self._declaration)[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(arguments_of(self._declaration))
+        return iter(get_arguments(self._declaration))
 
     def __len__(self) -> int:
-        return len(arguments_of(self._declaration))
+        return len(get_arguments(self._declaration))
 
 
 def _read_summary(declaration: type) -> str:
@@ -288,7 +288,7 @@ class ControlRequest(Request[Reply]):
     @classmethod
     def from_json(cls, data: Mapping[str, object]) -> Self:
         """Also refuse an unknown argument: it is a person's mistake, and the request would do something else."""
-        if unknown := sorted(data.keys() - arguments_of(cls).keys()):
+        if unknown := sorted(data.keys() - get_arguments(cls).keys()):
             raise RequestRefused(
                 Sentence("%(verb)s takes no argument %(unknown)s.", verb=cls.wire_name, unknown=f"{unknown[0]!r:.40}")
             )
@@ -312,7 +312,7 @@ class WebRequest(Request[Reply]):
         )
 
 
-def unchecked_reply(_request: Request[Reply], data: Any) -> Reply:
+def cast_reply(_request: Request[Reply], data: Any) -> Reply:
     """Return the reply of a process on this machine as the type that its request declares."""
     reply: Reply = data
     return reply

@@ -29,7 +29,7 @@ class Components:
     def __init__(self) -> None:
         self.schemas: dict[str, Schema] = {}
 
-    def schema_of(self, hint: Any) -> Schema:
+    def build_schema(self, hint: Any) -> Schema:
         origin = get_origin(hint)
         parameters = get_args(hint)
         if hint in (Any, object):
@@ -41,15 +41,15 @@ class Components:
         if origin is Literal:
             return {"type": _TYPES[type(parameters[0])], "enum": list(parameters)}
         if origin in (Annotated, NotRequired):
-            return _annotate(self.schema_of(parameters[0]), parameters[1:])
+            return _annotate(self.build_schema(parameters[0]), parameters[1:])
         if origin in (Union, UnionType):
-            return {"anyOf": [self.schema_of(choice) for choice in parameters]}
+            return {"anyOf": [self.build_schema(choice) for choice in parameters]}
         if origin is tuple and ... not in parameters:
-            return {"type": "array", "prefixItems": [self.schema_of(item) for item in parameters]}
+            return {"type": "array", "prefixItems": [self.build_schema(item) for item in parameters]}
         if origin in (list, tuple, Sequence):
-            return {"type": "array", "items": self.schema_of(parameters[0])}
+            return {"type": "array", "items": self.build_schema(parameters[0])}
         if origin in (dict, Mapping):
-            return {"type": "object", "additionalProperties": self.schema_of(parameters[1])}
+            return {"type": "object", "additionalProperties": self.build_schema(parameters[1])}
         if is_typeddict(hint) or is_dataclass(hint):
             return self._build_reference(hint)
         raise TypeError(f"{hint!r} has no JSON form")
@@ -66,7 +66,7 @@ class Components:
         hints, required = values.get_fields(record)
         return {
             "type": "object",
-            "properties": {name: self.schema_of(hint) for name, hint in hints.items()},
+            "properties": {name: self.build_schema(hint) for name, hint in hints.items()},
             "required": [name for name in hints if name in required],
         }
 
@@ -85,7 +85,7 @@ def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
 
 def build_argument_schema(hint: object, default: object) -> Schema:
     """Return the JSON Schema of an argument. It excludes null, because None only means an omitted argument."""
-    schema = Components().schema_of(hint)
+    schema = Components().build_schema(hint)
     choices = [choice for choice in schema.get("anyOf", ()) if choice != {"type": "null"}]
     if len(choices) == 1:
         del schema["anyOf"]

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-from ..i18n.sentence import printable_only
+from ..i18n.sentence import replace_unprintable
 
 #: Longer names are cut, characters: a name must never be the reason why a failover is refused.
 MAX_NAME = 64
@@ -27,17 +27,17 @@ def current() -> str:
 
 
 @contextmanager
-def acting(name: object) -> Iterator[None]:
+def act_as(name: object) -> Iterator[None]:
     """Set the current user for a ``with`` block. The name may be untrusted."""
-    token = _current.set(cleaned(name))
+    token = _current.set(sanitise_name(name))
     try:
         yield
     finally:
         _current.reset(token)
 
 
-def cleaned(name: object) -> str:
+def sanitise_name(name: object) -> str:
     """Return a name as one bounded line of printable text; empty if it is not text."""
     if not isinstance(name, str):
         return ""
-    return printable_only(name[:MAX_NAME], " ").strip()
+    return replace_unprintable(name[:MAX_NAME], " ").strip()

@@ -17,7 +17,7 @@ from typing import Any, NotRequired, TypedDict
 
 from ...errors import ClusterError, cause_of
 from .. import logs
-from ..i18n.sentence import Sentence, with_keys
+from ..i18n.sentence import Sentence, add_sentence_keys
 from .dispatch import Dispatcher
 from .request import WorkerRequest
 
@@ -61,7 +61,7 @@ class AgentSocket:
 
     def write(self, message: Mapping[str, object]) -> None:
         """Send a message. An answer that is too long for the agent is replaced by an error."""
-        line = json.dumps(with_keys(message), default=str).encode()
+        line = json.dumps(add_sentence_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))
             why = ClusterError(Sentence("The answer is too long."), Sentence("Request less at a time."))
@@ -97,7 +97,7 @@ class WorkerDispatcher(Dispatcher[WorkerRequest[Any]]):
         return error if isinstance(error, ClusterError) else ClusterError(cause_of(error)[:300])
 
 
-def sockets_to_agent() -> tuple[AgentSocket, AgentSocket]:
+def open_agent_sockets() -> tuple[AgentSocket, AgentSocket]:
     """Return the fast and the slow socket of this process, and set up its log.
 
     Ends the process if it was not started by the agent.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
-from .request import WorkerRequest, arguments_of
+from .request import WorkerRequest, get_arguments
 
 # -- the database worker ----------------------------------------------------------------------------------------------
 
@@ -179,4 +179,4 @@ class ArbiterReachabilityEvent(TypedDict):
 
 # Type hints are evaluated at first use. A failover must not wait for that.
 for _request in (Promote, GetCommitMode, RenewWriteLease, StopWrites, Demote, SetSynchronous, SetStage, AcquireGrant):
-    arguments_of(_request)
+    get_arguments(_request)

@@ -16,18 +16,18 @@ import threading
 from typing import Any, ClassVar
 
 from ...errors import ClusterError, RequestRefused
-from ..i18n.sentence import Sentence, restored
+from ..i18n.sentence import Sentence, restore_sentences
 from ..linux.clock import boot_time_s
 from ..linux.interpreter import module_command
 from ..values import Json
 from .client import result_from_dict
-from .request import Reply, WorkerRequest, unchecked_reply
+from .request import Reply, WorkerRequest, cast_reply
 from .worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
 RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u hsmx-cluster-agent`.")
 #: Processes that talk to the outside run without the agent's capabilities.
-BARE = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
+DROP_CAPABILITIES = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
 
 
 class WorkerDown(ClusterError):
@@ -141,10 +141,10 @@ class WorkerProcess:
         try:
             return [parse_message(line) for line in lines]
         except ValueError:
-            self.distrust()
+            self.mark_broken()
             return None
 
-    def distrust(self) -> None:
+    def mark_broken(self) -> None:
         """Treat the worker as dead after a malformed message, so that it is restarted."""
         log.error("%s sent an invalid message and will be restarted.", self.NAME)
         fast = self._fast
@@ -163,7 +163,7 @@ class WorkerProcess:
         :raises ClusterError: the worker's error.
         """
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
-        return unchecked_reply(request, self._exchange(request.wire_name, request.to_json(), timeout_s))
+        return cast_reply(request, self._exchange(request.wire_name, request.to_json(), timeout_s))
 
     def _exchange(self, verb: str, arguments: Json, timeout_s: float) -> Json:
         if not self._slow_lock.acquire(timeout=timeout_s):
@@ -229,4 +229,4 @@ def parse_message(line: bytes) -> dict[str, Any]:
         raise ValueError("nested too deeply") from None
     if not isinstance(message, dict):
         raise ValueError("no message")
-    return dict(restored(message, message.pop("sentences", None)))
+    return dict(restore_sentences(message, message.pop("sentences", None)))

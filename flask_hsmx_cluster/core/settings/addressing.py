@@ -22,7 +22,7 @@ LINK_NAMES = {
 _THIS_NETWORK = IPv4Interface("0.0.0.0/8").network
 
 
-def address_fault(interface: Interface) -> str:
+def find_address_fault(interface: Interface) -> str:
     """Return why an address with prefix cannot be a gateway's own or virtual address; '' if it can.
 
     The network and broadcast addresses of point-to-point and host prefixes (/31, /32, /127, /128) are ordinary.
@@ -55,7 +55,7 @@ def address_fault(interface: Interface) -> str:
 
 
 def build_address_finding(address: object, fault: str, field: str) -> Finding:
-    """Return the validation message for an address that :func:`address_fault` has rejected."""
+    """Return the validation message for an address that :func:`find_address_fault` has rejected."""
     return Finding(
         "address", Sentence("The address %(address)s %(fault)s.", address=address, fault=fault), ADDRESS_REMEDY, field
     )

@@ -33,12 +33,12 @@ class NetworkInterface:
     apart: bool = False
 
 
-def configured_addresses(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
+def get_configured_addresses(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
     """Return the own addresses that one gateway is to have, by port; other ports are not named."""
     return {entry.port: entry.addresses[node_id] for entry in interfaces if node_id in entry.addresses}
 
 
-def without(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[NetworkInterface, ...]:
+def remove_node_addresses(interfaces: Sequence[NetworkInterface], node_id: str) -> tuple[NetworkInterface, ...]:
     """Return the interfaces without one gateway's addresses."""
     rest = (
         NetworkInterface(

@@ -211,7 +211,7 @@ def _keep_reachability_settings(settings: Settings) -> Settings:
     )
 
 
-def timing_of(advanced: Advanced) -> Timing:
+def build_timing(advanced: Advanced) -> Timing:
     """Convert the advanced settings to the timing parameters of the decision core."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,
@@ -223,7 +223,7 @@ def timing_of(advanced: Advanced) -> Timing:
     )
 
 
-def router_of(settings: Settings, route: Route) -> tuple[str, Interface] | None:
+def find_router_network(settings: Settings, route: Route) -> tuple[str, Interface] | None:
     """Return port and address of the shared network through which a route goes; None if there is none."""
     shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
     return next(

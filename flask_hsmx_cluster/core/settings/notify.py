@@ -95,7 +95,7 @@ def mask_address(row: TargetJson) -> str:
     return with_path[1] + HIDDEN_PATH if with_path else address
 
 
-def mail_server(target: Target) -> tuple[str, int]:
+def parse_mail_server(target: Target) -> tuple[str, int]:
     """Return host and port of a mail server.
 
     :raises ValueError: the address is invalid.
@@ -103,7 +103,7 @@ def mail_server(target: Target) -> tuple[str, int]:
     return _parse_host_and_port(urlsplit(f"//{target.address}"), SECURITY[target.security])
 
 
-def webhook(target: Target) -> SplitResult:
+def parse_webhook_url(target: Target) -> SplitResult:
     """Parse a webhook's URL into its components.
 
     :raises ValueError: the URL is invalid or not allowed.
@@ -117,7 +117,7 @@ def webhook(target: Target) -> SplitResult:
     return url
 
 
-def syslog_server(target: Target) -> tuple[str, str, int]:
+def parse_syslog_server(target: Target) -> tuple[str, str, int]:
     """Return transport (``udp``, ``tcp``, ``unix``), host or path, and port of a syslog server.
 
     :raises ValueError: the address is invalid.

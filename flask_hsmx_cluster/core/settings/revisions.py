@@ -9,7 +9,7 @@ applies what its author has not: a prepared revision found after a crash of the 
 
 *Absence.* With the peer absent the revision applies at home and is pending; :func:`merge` brings it
 over later. Edits of both since their last common revision are a conflict: the active gateway's stays in force on
-both, the other's is kept beside it until an operator chooses (:func:`draft` with ``overrules``).
+both, the other's is kept beside it until an operator chooses (:func:`draft_revision` with ``overrules``).
 """
 
 from __future__ import annotations
@@ -199,12 +199,12 @@ class OfferVerdict(Enum):
     """Both were edited: the active gateway's is in force here now, ours is kept beside it."""
 
 
-def offer(revision_state: RevisionState) -> Offer:
+def build_offer(revision_state: RevisionState) -> Offer:
     """Return the revisions that this gateway sends to its peer for synchronisation."""
     return Offer(revision_state.applied, revision_state.lineage, revision_state.conflict)
 
 
-def draft(
+def draft_revision(
     revision_state: RevisionState | None,
     settings: Settings,
     author: str,
@@ -295,7 +295,7 @@ def drop_prepared(revision_state: RevisionState, author: str = "") -> RevisionSt
     return revision_state
 
 
-def confirmed(revision_state: RevisionState, digest: str) -> RevisionState:
+def record_peer_revision(revision_state: RevisionState, digest: str) -> RevisionState:
     """Record the peer's applied revision."""
     if revision_state.peer_digest == digest:
         return revision_state

@@ -31,7 +31,7 @@ class Attribution:
         for kind in KINDS.get(action, ()):
             self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
 
-    def user_of(self, kind: str, text: str) -> str:
+    def find_user(self, kind: str, text: str) -> str:
         """Return the name of the user who caused an event; empty if nobody did."""
         name, action, until = self._expected.pop(kind, ("", "", 0.0))
         # A fault may move the role just after a request was refused.

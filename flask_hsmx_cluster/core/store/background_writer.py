@@ -16,7 +16,7 @@ from ...errors import ClusterError
 from ..health import log as event_log
 from ..health.data_freshness import DataFreshness
 from ..linux.clock import boot_time_s
-from ..logs import Trouble
+from ..logs import FailureLog
 
 log = logging.getLogger(__name__)
 #: Maximum length of the queue. Further jobs (events) are dropped and counted, so that the caller never blocks.
@@ -54,30 +54,30 @@ class StoreWriter:
         self._callbacks: dict[str, Callable[[], Any]] = {}
         self._until_written: dict[str, Callable[[], Any]] = {}
         self._jobs: queue.Queue[Callable[[], Any] | None] = queue.Queue(MAX_WAITING)
-        self._trouble = Trouble(log, "What the next agent needs can be written again")
+        self._trouble = FailureLog(log, "What the next agent needs can be written again")
         self._thread = threading.Thread(target=self._run, name="store writer", daemon=True)
         self._thread.start()
 
-    def do(self, job: Callable[[], Any]) -> None:
+    def submit(self, job: Callable[[], Any]) -> None:
         """Queue a job without blocking."""
         try:
             self._jobs.put_nowait(job)
         except queue.Full:
             self.dropped += 1
 
-    def keep(self, name: str, job: Callable[[], Any]) -> None:
+    def submit_with_retry(self, name: str, job: Callable[[], Any]) -> None:
         """Queue a job that is retried until it succeeds, or until a later job of the same name replaces it."""
         self._until_written[name] = job
-        self.do(lambda: self._attempt(name))
+        self.submit(lambda: self._attempt(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
         """Queue an event for the event log."""
         event_log.log_event(kind, severity, text, evidence)
         if kind in self._callbacks:
-            self.do(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
-        self.do(lambda: self.store.store_event(kind, severity, text, list(evidence)))
+            self.submit(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
+        self.submit(lambda: self.store.store_event(kind, severity, text, list(evidence)))
 
-    def when(self, kind: str, call: Callable[[], Any]) -> None:
+    def on_event(self, kind: str, call: Callable[[], Any]) -> None:
         """Register a callback for one kind of event. It runs in the writer's thread."""
         self._callbacks[kind] = call
 

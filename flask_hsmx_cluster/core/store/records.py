@@ -14,9 +14,9 @@ from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
 from ..health.events import EventJson
-from ..i18n.sentence import keys_in, restored
+from ..i18n.sentence import collect_sentence_keys, restore_sentences
 from ..logs import sanitise_event
-from ..rpc.user import cleaned
+from ..rpc.user import sanitise_name
 from ..settings.model import Settings
 from ..settings.revisions import Revision
 from ..values import Json, read
@@ -103,7 +103,7 @@ def table_exists(session: Session, table: Table) -> bool:
 
 def store_event_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
     """Store the keys and values of an event's sentences, and its user."""
-    if keys := keys_in(texts):
+    if keys := collect_sentence_keys(texts):
         insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
     if user:
         insert_optional(session, m.EVENT_USERS, event=event, user=user)
@@ -127,8 +127,8 @@ def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJso
     span = min(events, default=0), max(events, default=0)
     for event, keys in read_optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
         with suppress(KeyError, TypeError, ValueError):  # the English text is enough
-            events[event] = restored(events[event], json.loads(keys))
+            events[event] = restore_sentences(events[event], json.loads(keys))
     for event, name in read_optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
         if event in events:
-            events[event]["user"] = cleaned(name)
+            events[event]["user"] = sanitise_name(name)
     return [sanitise_event(event) for event in events.values()]

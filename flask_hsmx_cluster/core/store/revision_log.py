@@ -33,7 +33,7 @@ class RevisionLog:
     def __init__(self, file: StoreFile) -> None:
         self._file = file
 
-    def kept_revisions(self, digests: Sequence[str]) -> dict[int, str]:
+    def list_stored_revisions(self, digests: Sequence[str]) -> dict[int, str]:
         """Return the digests of the stored revisions, by number. If two have the same number, the first is used."""
         table = m.SettingsRevision
         with self._file.session() as session:
@@ -64,7 +64,7 @@ class RevisionLog:
 
         def read(session: Session) -> Origin:
             rows = read_optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
-            return Origin(user.cleaned(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
+            return Origin(user.sanitise_name(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
 
         return self._file.cached(f"origin {digest}", read)
 

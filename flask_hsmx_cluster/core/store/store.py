@@ -24,7 +24,7 @@ from ..health.data_freshness import DataFreshness
 from ..health.events import EventJson
 from ..i18n.sentence import Sentence
 from ..linux.clock import Moment, machine_boot_id, wall_time
-from ..logs import Trouble, plain_line
+from ..logs import FailureLog, sanitise_line
 from ..settings.keys import Key
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
@@ -118,7 +118,7 @@ class NodeStore:
         self.attribution = Attribution()
         self.takeovers = TakeoverCounts(self.file.session)
         self.recorded = 0  # events since the start, so that pollers need not read the disk
-        self._trouble = Trouble(log, "The node store can be written again", logging.WARNING)
+        self._trouble = FailureLog(log, "The node store can be written again", logging.WARNING)
 
     @classmethod
     def open(cls, config: AgentConfig) -> NodeStore:
@@ -511,9 +511,9 @@ class NodeStore:
 
         A failed write, as on a full disk, raises nothing. The event is then only in the agent's log.
         """
-        name = self.attribution.user_of(kind, text)
-        text = plain_line(text)
-        evidence = [plain_line(item) for item in evidence]
+        name = self.attribution.find_user(kind, text)
+        text = sanitise_line(text)
+        evidence = [sanitise_line(item) for item in evidence]
         row = m.Event(at=wall_time(), kind=kind[:64], severity=severity[:16], text=text[:MAX_TEXT], node=self.node_name)
         row.evidence = [
             m.EventEvidence(position=at, text=item[:MAX_TEXT]) for at, item in enumerate(evidence[:MAX_EVIDENCE])

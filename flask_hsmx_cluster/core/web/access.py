@@ -9,7 +9,7 @@ from flask import Response, abort, current_app, request
 
 from ...errors import NotAllowed, RequestRefused
 from ..i18n.sentence import Sentence
-from .page import json_error
+from .page import build_json_error
 from .state import Action, state
 
 View = TypeVar("View", bound=Callable[..., Any])
@@ -18,7 +18,7 @@ View = TypeVar("View", bound=Callable[..., Any])
 MAX_FORM = 1024 * 1024
 
 
-def needs(action: Action) -> Callable[[View], View]:
+def requires_permission(action: Action) -> Callable[[View], View]:
     """Declare the permission that a view needs. A view that declares nothing needs ``administer``."""
 
     def declare(view: View) -> View:
@@ -70,13 +70,13 @@ def check_access() -> Response | None:
     is_api_request = endpoint.rpartition(".")[2].startswith("api_")
     if not state().allows(action):
         if is_api_request:
-            return json_error(
+            return build_json_error(
                 NotAllowed("You may not do this.", Sentence("It needs the permission %(action)s.", action=action))
             )
         abort(403)
     if request.method == "POST" and not is_body_within_limit():
         if is_api_request:
-            return json_error(
+            return build_json_error(
                 RequestRefused(
                     "The body is too long, or its length is not stated.", "Send less, with a Content-Length."
                 ),

@@ -20,15 +20,15 @@ MAX_ECHO_LENGTH = 128
 Ports = Sequence[PortJson]
 
 
-def trimmed(limit: int) -> Callable[[str | None], str]:
+def make_trim_filter(limit: int) -> Callable[[str | None], str]:
     """Return a filter that strips and truncates input. Set the limit above the valid length, so validation fails."""
     return lambda text: (text or "").strip()[:limit]
 
 
-clean = trimmed(MAX_ECHO_LENGTH)
+clean = make_trim_filter(MAX_ECHO_LENGTH)
 
 
-def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:
+def make_parser_validator(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:
     """Return a validator that shows a parser's :class:`ValueError`. ``others`` names more fields to pass to it."""
 
     def validate(form: Form, field: Field) -> None:
@@ -40,7 +40,7 @@ def parsed_by(parse: Callable[..., object], *others: str) -> Callable[[Form, Fie
     return validate
 
 
-def required(message: Sentence) -> Callable[[Form, Field], None]:
+def make_required_validator(message: Sentence) -> Callable[[Form, Field], None]:
     """Return a validator that requires input. Its message is translated when shown, not when the form is defined."""
 
     def validate(form: Form, field: Field) -> None:

@@ -17,7 +17,7 @@ from ...errors import Finding
 from ..i18n.sentence import Sentence
 from ..i18n.translate import gettext as _
 from .csrf import needs_token
-from .form_fields import ChoiceField, clean, required
+from .form_fields import ChoiceField, clean, make_required_validator
 
 
 class BaseForm(FlaskForm):
@@ -107,7 +107,9 @@ class MaintenanceForm(FailoverForm):
 class ReplaceForm(BaseForm):
     """Remove the other gateway from the cluster, so that a replacement can join."""
 
-    sure = BooleanField(validators=[required(Sentence("Tick this if the other gateway will not come back."))])
+    sure = BooleanField(
+        validators=[make_required_validator(Sentence("Tick this if the other gateway will not come back."))]
+    )
 
 
 class TakeOverForm(BaseForm):
@@ -115,9 +117,12 @@ class TakeOverForm(BaseForm):
 
     by = StringField(
         filters=[clean],
-        validators=[required(Sentence("Enter your name. It is recorded in the event log.")), Length(max=64)],
+        validators=[
+            make_required_validator(Sentence("Enter your name. It is recorded in the event log.")),
+            Length(max=64),
+        ],
     )
-    sure = BooleanField(validators=[required(Sentence("Tick this to accept the risk."))])
+    sure = BooleanField(validators=[make_required_validator(Sentence("Tick this to accept the risk."))])
 
 
 class LeaveForm(BaseForm):

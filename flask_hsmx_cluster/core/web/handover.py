@@ -16,7 +16,7 @@ from flask import Response, redirect, request, stream_with_context, url_for
 
 from ...errors import ClusterError
 from ..health.status import Status
-from ..health.text import active_gateway
+from ..health.text import get_active_gateway
 from ..i18n.formats import strip_prefix_length
 from ..node.api import MAX_REFUSAL, GetStatus, RecordRefusal
 from .page import PageResponse, page, send, show_message
@@ -37,7 +37,7 @@ def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
         _ADDRESS_SOURCES.append(source)
 
 
-def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
+def run_role_action(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
     """Run an action that may move the active role, and lead the browser to its confirmation.
 
     :param action: calls the agent, and returns the confirmation.
@@ -48,7 +48,7 @@ def perform(action: Callable[[], str], next_view: str = ".index", of_gateway: bo
     next_page = url_for(next_view, moved_from=formerly_active or None)
     if formerly_active:
         status = send(GetStatus())
-        serving = active_gateway(status)
+        serving = get_active_gateway(status)
         # A browser repeats a request whose connection was reset. That must not undo the action.
         if (
             serving is not None

@@ -9,10 +9,10 @@ from werkzeug.wrappers import Response as BaseResponse
 
 from ...errors import AgentUnavailable, ChecksFailed, ClusterError, RequestRefused
 from ..health.ports import PortJson
-from ..health.text import active_gateway
+from ..health.text import get_active_gateway
 from ..i18n.translate import gettext as _
 from ..node.api import GetStatus, ListPorts
-from ..rpc.request import ControlRequest, Reply, unchecked_reply
+from ..rpc.request import ControlRequest, Reply, cast_reply
 from . import forms, live
 from .layout import render_page
 from .masks import apply_masks, has_mask
@@ -45,7 +45,7 @@ def send(agent_request: ControlRequest[Reply]) -> Reply:
 
     :raises ClusterError: the agent's error.
     """
-    return unchecked_reply(agent_request, call(agent_request.wire_name, **agent_request.to_json()))
+    return cast_reply(agent_request, call(agent_request.wire_name, **agent_request.to_json()))
 
 
 def call(verb: str, **arguments: Any) -> dict[str, Any]:
@@ -89,7 +89,7 @@ def _confirm_lost_handover() -> list[tuple[str, str]]:
     if not (formerly_active := request.args.get("moved_from")):
         return []
     try:
-        serving = active_gateway(send(GetStatus()))
+        serving = get_active_gateway(send(GetStatus()))
     except ClusterError:
         return []
     if serving is None:
@@ -122,15 +122,15 @@ def _build_action_forms() -> dict[str, forms.BaseForm]:
     }
 
 
-def http_status(error: ClusterError) -> int:
+def get_http_status(error: ClusterError) -> int:
     """Return the HTTP status for an error."""
     return HTTP_STATUS.get(error.code, 500)
 
 
-def json_error(error: ClusterError, code: int | None = None) -> Response:
+def build_json_error(error: ClusterError, code: int | None = None) -> Response:
     """Return an error as JSON: ``{"error": {"code", "message", "remedy", ...}}``."""
     response = jsonify(error=error.as_dict())
-    response.status_code = code or http_status(error)
+    response.status_code = code or get_http_status(error)
     return response
 
 
@@ -142,7 +142,7 @@ def wants_json() -> bool:
 def show_error(error: ClusterError) -> PageResponse:
     """Show an error page for a refused request, or for an agent that is not running."""
     if wants_json():
-        return json_error(error)
+        return build_json_error(error)
     findings = error.findings if isinstance(error, ChecksFailed) else []
     is_absent = isinstance(error, AgentUnavailable)
-    return page("agent_absent" if is_absent else "problem", error=error, findings=findings), http_status(error)
+    return page("agent_absent" if is_absent else "problem", error=error, findings=findings), get_http_status(error)

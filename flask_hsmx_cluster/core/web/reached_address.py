@@ -17,7 +17,7 @@ TCP_TABLES = (Path("/proc/self/net/tcp"), Path("/proc/self/net/tcp6"))
 _ESTABLISHED = "01"
 
 
-def reached_addresses() -> list[Address]:
+def list_reached_addresses() -> list[Address]:
     """Return the addresses that the request was sent to, by its Host header and by its socket."""
     return [address for address in (_parse_host_header(), _get_socket_address()) if address]
 
@@ -27,7 +27,7 @@ def list_connected_addresses() -> set[str]:
 
     Behind a proxy, they come from the kernel's connection table. That table may be long: don't read it for each page.
     """
-    addresses = reached_addresses()
+    addresses = list_reached_addresses()
     if _parse_host_header() is None and (caller := _get_client_address()):
         addresses += [local for local, remote in _list_connections() if remote == caller]
     return {str(address) for address in addresses if not address.is_loopback}

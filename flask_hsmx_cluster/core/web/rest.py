@@ -22,7 +22,7 @@ DISCONNECT_CHECKS: dict[str, Callable[[Json, Collection[str]], bool]] = {}
 WEB_HANDLERS: dict[str, Callable[[Json], Any]] = {}
 
 
-def normalises(*arguments: str) -> Callable[[Normaliser], Normaliser]:
+def register_normaliser(*arguments: str) -> Callable[[Normaliser], Normaliser]:
     """Register a function that converts a REST argument from free-form input to its canonical form.
 
     The value may be any JSON. One of the wrong shape is returned as it is, and refused later.
@@ -36,7 +36,7 @@ def normalises(*arguments: str) -> Callable[[Normaliser], Normaliser]:
     return register
 
 
-def validates(argument: str) -> Callable[[Validator], Validator]:
+def register_validator(argument: str) -> Callable[[Validator], Validator]:
     """Register a function that validates a JSON argument, removes the keys to ignore, and returns their paths."""
 
     def register(function: Validator) -> Validator:
@@ -46,7 +46,7 @@ def validates(argument: str) -> Callable[[Validator], Validator]:
     return register
 
 
-def may_disconnect(request: type[_Request]) -> Callable[[Callable[[_Request, Collection[str]], bool]], None]:
+def register_disconnect_check(request: type[_Request]) -> Callable[[Callable[[_Request, Collection[str]], bool]], None]:
     """Register a function that says whether a request removes an address that its client is connected to.
 
     The reply to such a request could never arrive. So it is answered with 202 first, and carried out afterwards.
@@ -65,7 +65,7 @@ def may_disconnect(request: type[_Request]) -> Callable[[Callable[[_Request, Col
     return register
 
 
-def serves(request: type[_WebRequest]) -> Callable[[Callable[[_WebRequest], object]], None]:
+def register_handler(request: type[_WebRequest]) -> Callable[[Callable[[_WebRequest], object]], None]:
     """Register a function that handles a POST request in the web app instead of the agent."""
 
     def register(handler: Callable[[_WebRequest], object]) -> None:

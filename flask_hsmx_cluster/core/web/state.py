@@ -14,7 +14,7 @@ from ... import signals
 from ...errors import ConfigError
 from ..rpc import user
 from ..rpc.client import ControlClient
-from ..rpc.request import VERBS, ControlRequest, Reply, unchecked_reply
+from ..rpc.request import VERBS, ControlRequest, Reply, cast_reply
 from .event_feed import EventFeed
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class AppState:
             return user.current()
         try:
             name = self.user()
-            return "" if name is None else user.cleaned(str(name))
+            return "" if name is None else user.sanitise_name(str(name))
         except Exception:  # a failing user callable must not block a failover
             log.exception("The host's user callable has failed")
             return ""
@@ -81,11 +81,11 @@ class AppState:
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
         """Send a request to the agent on behalf of the current user, then emit the matching Flask signal."""
-        return unchecked_reply(request, self.call(request.wire_name, **request.to_json()))
+        return cast_reply(request, self.call(request.wire_name, **request.to_json()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
         """Send a request by its name; see :meth:`send`."""
-        with user.acting(self.user_name() if VERBS[verb].changes else ""):
+        with user.act_as(self.user_name() if VERBS[verb].changes else ""):
             result = self.client.call(verb, **arguments)
         if VERBS[verb].signal and not arguments.get("dry_run"):
             signal_name, *names = VERBS[verb].signal

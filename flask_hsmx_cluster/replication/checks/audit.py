@@ -13,7 +13,7 @@ from psycopg.errors import LockNotAvailable
 
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
-from ...core.logs import Trouble
+from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import AuditObservation
 from ..config import PeerDatabase, ReplicatorConfig
@@ -86,7 +86,7 @@ class ServerAudit:
         self._login_due_at = 0.0
         self._login_failing_since: float | None = None
         self._login_findings: list[Finding] = []
-        self._trouble = Trouble(log, "PostgreSQL's settings are checked again")
+        self._trouble = FailureLog(log, "PostgreSQL's settings are checked again")
 
     def suspend(self) -> None:
         """Wait for a running audit to end, and start no new audits."""

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 
 from psycopg import sql
 
-from ...core.i18n.sentence import Sentence, joined
-from ...core.logs import Trouble
+from ...core.i18n.sentence import Sentence, join_sentences
+from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
 from ..failover import subscriptions
@@ -149,7 +149,7 @@ def require_compatible_schema(
     blocking = [finding for finding in compare_schemas(connection, peer, scope, name, peer_name) if finding.blocking]
     if blocking:
         more = Sentence("Similar findings: %(n)s.", n=len(blocking) - 1) if len(blocking) > 1 else ""
-        raise SchemaMismatch(joined([blocking[0].text, more]), blocking[0].remedy)
+        raise SchemaMismatch(join_sentences([blocking[0].text, more]), blocking[0].remedy)
 
 
 def resync_recreated_tables(connection: Connection, peer: Connection) -> list[str]:
@@ -335,7 +335,7 @@ class CheckTask(BackgroundTask[CheckResult]):
         self._result = self._idle  # the number of the current run
         self._open = open_connection
         self._number = 0
-        self._peer_unreachable = Trouble(log, "The other gateway's tables are compared again")
+        self._peer_unreachable = FailureLog(log, "The other gateway's tables are compared again")
 
     def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
         """Start a run unless one is under way, and return the number that its report will have.

@@ -18,7 +18,7 @@ from ...core import values
 from ...core.health.alarms import Alarm
 from ...core.health.proofs import Proof
 from ...core.heartbeat.data_freshness import boot_time_of
-from ...core.i18n.sentence import Sentence, printable_only
+from ...core.i18n.sentence import Sentence, replace_unprintable
 from ...core.linux import file_io
 from ...core.linux.clock import Moment, boot_time_s
 from ...core.node.cluster import Cluster
@@ -64,10 +64,10 @@ class Findings:
     def updated(self, state: Comparison) -> Findings:
         """Return the findings after a finished comparison. Tables without a verdict keep their former state."""
         repair = state["repaired"]
-        known = set(self.tables) - set(map(printable_only, repair["tables"] if repair else ()))
+        known = set(self.tables) - set(map(replace_unprintable, repair["tables"] if repair else ()))
         seen_at = self.seen_at
         if state["result"] is not None:
-            tables = {printable_only(table["table"]): table for table in state["result"]["tables"]}
+            tables = {replace_unprintable(table["table"]): table for table in state["result"]["tables"]}
             differing = {name for name, table in tables.items() if judge_table(table) == "different"}
             known = differing | {name for name in known & tables.keys() if _may_hide_difference(tables[name])}
             seen_at = state["ended_at"] if differing else seen_at

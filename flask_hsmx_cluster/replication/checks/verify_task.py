@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from typing import Final, get_args
 
-from ...core.i18n.sentence import Sentence, joined
+from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
 from ..api import Comparison, ComparisonMode, ComparisonResult, TableComparison
 from ..postgres.connections import Connection, DatabaseFailure
@@ -151,7 +151,7 @@ def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -
     except DatabaseFailure as error:
         if connection is not None and not connection.broken:
             raise
-        raise DatabaseFailure(joined([subject, error.message], ": "), remedy) from None
+        raise DatabaseFailure(join_sentences([subject, error.message], ": "), remedy) from None
 
 
 def serialize_result(result: VerifyResult) -> ComparisonResult:

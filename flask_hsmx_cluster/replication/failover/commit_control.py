@@ -12,7 +12,7 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
-from ...core.logs import Trouble
+from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding
 from ..api import CommitObservation
 from ..postgres.connections import Connection, DatabaseFailure, translate_errors
@@ -84,8 +84,8 @@ class CommitControl:
         self._stopped = False
         self._report: Callable[[bool], None] = lambda _waited: None
         self._waiting: list[str] = []  #: the transactions that waited at the last poll
-        self._trouble = Trouble(log, "The commit mode is checked again")
-        self._refusals = Trouble(log, "The commit mode can be set again", logging.WARNING)
+        self._trouble = FailureLog(log, "The commit mode is checked again")
+        self._refusals = FailureLog(log, "The commit mode can be set again", logging.WARNING)
 
     @property
     def synchronous(self) -> bool | None:

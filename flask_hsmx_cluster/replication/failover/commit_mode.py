@@ -17,7 +17,7 @@ from typing import Final
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
-from ...core.logs import Trouble
+from ...core.logs import FailureLog
 from ...core.rpc.worker_api import FollowerReport
 from ...errors import ClusterError
 from ..config import ReplicatorConfig
@@ -151,7 +151,7 @@ class FlushControl:
         self._slots = slots
         self._peer_id = peer_id
         self._thread: threading.Thread | None = None
-        self._diverged = Trouble(log, "This gateway's data continues the active gateway's again")
+        self._diverged = FailureLog(log, "This gateway's data continues the active gateway's again")
 
     def ensure_running(self, restart: bool = False) -> None:
         """Start the thread unless it is running.

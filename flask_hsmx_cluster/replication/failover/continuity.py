@@ -26,7 +26,7 @@ from ...core.decision.health import DATABASE_GRACE_S
 from ...core.i18n.sentence import Sentence
 from ...core.linux import file_io
 from ...core.linux.clock import boot_time_s
-from ...core.logs import Trouble
+from ...core.logs import FailureLog
 from ...errors import cause_of
 from ..config import ReplicatorConfig
 from ..postgres import identity, owner_rights
@@ -83,7 +83,7 @@ class DatabaseContinuity:
         self._census: DatabaseRecord | None = None  # None until the database is known
         self._stored: DatabaseRecord | None = None
         self._waiting_since: float | None = None
-        self._trouble = Trouble(log, "The census of the database is stored again")
+        self._trouble = FailureLog(log, "The census of the database is stored again")
 
     @property
     def condition(self) -> Condition:
@@ -230,7 +230,7 @@ def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) ->
     if set(own.execute(_INCARNATIONS)).isdisjoint(peer.execute(_INCARNATIONS)):
         return
     log.info("The other gateway's database has been replaced. Rows that it lacks go to quarantine")
-    subscriptions.forget_subscriptions(own)
+    subscriptions.drop_local_subscriptions(own)
     with own.transaction():
         own.execute(_VOID_PEER_POSITIONS)
         own.execute(_SET_JOINED, (peer_system,))
@@ -278,7 +278,7 @@ def _adopt_replaced_database(connection: Connection, setup: ReplicatorConfig, ce
         write_fence.revoke_lease(connection)
         connection.execute(_VOID_POSITIONS)
         connection.execute(_SET_JOINED, (condition.value if setup.peer else None,))
-    subscriptions.forget_subscriptions(connection)
+    subscriptions.drop_local_subscriptions(connection)
     subscriptions.drop_all_slots(connection)
 
 

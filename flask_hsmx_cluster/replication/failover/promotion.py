@@ -164,7 +164,7 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
             subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
         if subscriptions.read_subscription_states(connection):
             subscriptions.forget_unsynced_tables(connection)
-        subscriptions.forget_subscriptions(connection)
+        subscriptions.drop_local_subscriptions(connection)
         return True
 
 

@@ -452,7 +452,7 @@ def was_only_passive(connection: Connection) -> bool:
     return bool(fetch_one(connection, _ONLY_FOLLOWED))
 
 
-def forget_subscriptions(connection: Connection) -> None:
+def drop_local_subscriptions(connection: Connection) -> None:
     """Drop the subscriptions without contacting the peer, whose slots remain.
 
     One transaction is used, because a subscription left without a slot can be neither enabled nor recreated.

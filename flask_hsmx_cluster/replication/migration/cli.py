@@ -16,7 +16,7 @@ from typing import Final, TypedDict, Unpack
 
 import click
 
-from ...core.cli.base import Output, Section, command, echo, send
+from ...core.cli.base import HelpSection, Output, command, echo, send
 from ...core.linux.clock import boot_time_s
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
@@ -47,7 +47,7 @@ class _Account(TypedDict, total=False):
     env: dict[str, str]
 
 
-@command(Section.DATA, order=50)
+@command(HelpSection.DATA, order=50)
 @click.option("--user", metavar="NAME", help="The app's system user, who runs PROGRAM. Root must name one.")
 @click.option(
     "--then",

@@ -20,8 +20,8 @@ import psycopg
 from psycopg import sql
 from psycopg.rows import TupleRow
 
-from ...core.i18n.sentence import Sentence, joined, printable_only
-from ...core.redaction import REDACTED, without_row_values
+from ...core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ...core.redaction import REDACTED, remove_row_values
 from ...errors import ClusterError, RequestRefused
 from .names import AGENT_ROLE, SCHEMA
 
@@ -123,9 +123,9 @@ sync -- "$(dirname -- "$target")"
 
 def describe_apply_error(reason: str, table: str) -> str:
     """Return PostgreSQL's message as one line that names the table, and quotes none of its values."""
-    reason = without_row_values(reason)
+    reason = remove_row_values(reason)
     text = reason[:300] + (f" (table {table})" if table not in reason else "")
-    return printable_only(text).strip()
+    return replace_unprintable(text).strip()
 
 
 def find_apply_remedy(failure: str) -> str:
@@ -245,7 +245,7 @@ def _build_connection_error(what: str, line: str) -> str:
         if re.search(pattern, line):
             server = _SERVER.search(line)
             return Sentence(
-                "%(what)s: %(cause)s.", what=what, cause=joined([cause, f"({server[1]})" if server else ""])
+                "%(what)s: %(cause)s.", what=what, cause=join_sentences([cause, f"({server[1]})" if server else ""])
             )
     return _format_failure(what, line)
 

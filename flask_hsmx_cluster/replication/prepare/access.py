@@ -384,7 +384,7 @@ def pin_certificate(connection: Connection, pem: str) -> str:
 @lru_cache(maxsize=4)  # descriptors are never closed; certificates rarely change
 def pin_certificate_for_client(pem: str) -> str:
     """Return a path to the certificate that is private to this process."""
-    descriptor = file_io.memory_file("peer-certificate")
+    descriptor = file_io.create_memory_file("peer-certificate")
     os.write(descriptor, pem.encode())
     return f"/proc/self/fd/{descriptor}"
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Annotated, TypedDict
 
-from ...core.i18n.sentence import Sentence, joined
+from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.rpc.http_client import PeerRoute
 from ...core.values import PortNumber, Text, between, matches, max_length, printable, read
 from ...errors import ClusterError, Finding, cause_of
@@ -134,17 +134,17 @@ class GatewayData:
     database: SurveyedDatabase | None
 
 
-def check_own(gateway: GatewayData) -> Iterator[Finding]:
+def check_one_gateway(gateway: GatewayData) -> Iterator[Finding]:
     """Yield a gateway's own findings, labelled with its name."""
     for finding in gateway.database.findings if gateway.database else ():
         yield replace(
             finding,
-            text=joined([gateway.name, finding.text], ": "),
+            text=join_sentences([gateway.name, finding.text], ": "),
             remedy=Sentence("On %(name)s: %(remedy)s", name=gateway.name, remedy=finding.remedy),
         )
 
 
-def check_both(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
+def check_both_gateways(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
     """Check that the joiner's database can become a replica of the creator's."""
     joiner_database = joiner.database
     creator_database = creator.database
@@ -201,7 +201,7 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
                 "%(own_name)s and %(peer_name)s do not share the same tables: %(found)s.",
                 own_name=own_name,
                 peer_name=peer_name,
-                found=joined(descriptions, "; "),
+                found=join_sentences(descriptions, "; "),
             ),
             Sentence(
                 "Install the same firmware on both gateways and restart their agents. `flask cluster "
@@ -210,7 +210,7 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
         )
 
 
-def tables_that_differ(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
+def find_differing_tables(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
     """Return the tables whose layouts differ between the gateways, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
     return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]

@@ -8,7 +8,7 @@ from typing import Final
 
 from psycopg import sql
 
-from ...core.i18n.sentence import Sentence, joined
+from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import Finding
 from ..postgres import replica_identity, search_path, stored_tables
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
@@ -277,7 +277,7 @@ def _build_missing_table_finding(connection: Connection, schema: str, name: str)
     remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
     if others := list(search_path.find_tables_named(connection, [name]).get(name, ())):
         schemas = ", ".join(others[:MAX_NAMES_SHOWN])
-        text = joined([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
+        text = join_sentences([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
         remedy = Sentence(
             "Set the schema in the table's model, or for its owner: ALTER ROLE ... SET search_path. "
             "Otherwise: %(remedy)s",

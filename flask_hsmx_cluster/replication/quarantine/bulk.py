@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, NotRequired, Protocol
 
 from ...core.decision.events import Severity
-from ...core.i18n.sentence import Sentence, joined
+from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.rpc.request import Reply, WorkerRequest
 from ...errors import ClusterError, RequestRefused
 from ..storage.quarantine_filter import Filter, Selection
@@ -253,8 +253,8 @@ def build_bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, .
         Sentence("resync %(batch)s", batch=state["batch"][:8]) if state["batch"] else "",
     ]
     if state["under_way"]:
-        return kind, "info", joined([started, *selection], "; "), ()
-    text = joined(
+        return kind, "info", join_sentences([started, *selection], "; "), ()
+    text = join_sentences(
         [
             ended,
             *selection,

@@ -8,8 +8,8 @@ from typing import TypedDict, Unpack
 
 import click
 
-from ...core.cli.base import Function, Output, Section, command, echo, send, subcommand, wants_json
-from ...core.cli.options import int_range
+from ...core.cli.base import Function, HelpSection, Output, command, echo, send, subcommand, wants_json
+from ...core.cli.options import make_int_range
 from ...core.i18n.translate import format_time
 from ...core.node.api import GetStatus
 from ...errors import DataConflict, RequestRefused
@@ -23,7 +23,7 @@ from .export import generate_export_lines
 
 #: Polling interval for a comparison or a bulk job, s.
 POLL_INTERVAL_S = 0.5
-_CHANGE_ID = int_range(api.GetChange, "row_id")
+_CHANGE_ID = make_int_range(api.GetChange, "row_id")
 
 
 class _BulkOptions(TypedDict):
@@ -35,7 +35,7 @@ class _BulkOptions(TypedDict):
     yes: bool
 
 
-@command(Section.DATA, order=40)
+@command(HelpSection.DATA, order=40)
 @click.option("--repair", is_flag=True, help="Replace the passive gateway's differing rows. They go to quarantine.")
 def verify(repair: bool) -> Output:
     """Compare the data of both gateways.
@@ -98,7 +98,7 @@ def _find_node_id(name: str) -> str:
 @subcommand(database)
 @click.option(
     "--after",
-    type=int_range(api.ListChanges, "after"),
+    type=make_int_range(api.ListChanges, "after"),
     default=0,
     help="Start after the change with this id.",
 )

@@ -79,7 +79,7 @@ class ComparisonManager(Manager):
         self._recorded_report = report
         events = derive_events(previous, report, self._router.peer_name()) if previous is not None else []
         for event in events:
-            with user.acting(self._started_by if event.kind.startswith(("verif", "data_repaired")) else ""):
+            with user.act_as(self._started_by if event.kind.startswith(("verif", "data_repaired")) else ""):
                 self._store.record(event.kind, event.severity, event.text, event.evidence)
         self._differences.observe(report["verify"])
         self._compare_if_due(report)

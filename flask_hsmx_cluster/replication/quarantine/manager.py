@@ -15,7 +15,7 @@ from ...core.node.manager import Manager
 from ...core.node.peer import PeerRPC, UnreadableReply
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
-from ...core.rpc.request import unchecked_reply
+from ...core.rpc.request import cast_reply
 from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
 from ..api import STATUS, DatabaseReport, QuarantineCount
@@ -156,7 +156,7 @@ class QuarantineManager(Manager):
             except ValueError:
                 raise UnreadableReply() from None
         # The declared reply type is the REST API's, whose pages always have counts.
-        return unchecked_reply(request, {**page, "node": only.node or self._cluster.node_id})
+        return cast_reply(request, {**page, "node": only.node or self._cluster.node_id})
 
     @handles(peer_api.PeerListChanges)
     def list_local_changes(self, request: peer_api.PeerListChanges) -> api.ChangeList:

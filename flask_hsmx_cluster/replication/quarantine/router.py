@@ -7,7 +7,7 @@ from typing import NoReturn
 from ...core.i18n.sentence import Sentence
 from ...core.node.cluster import Cluster
 from ...core.node.peer import PeerRPC
-from ...core.rpc.dispatch import mark
+from ...core.rpc.dispatch import tag_method
 from ...core.rpc.request import PeerRequest, Reply
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
 from ..process import ReplicatorProcess
@@ -70,19 +70,19 @@ class GatewayRouter:
 class NoDatabase:
     """Refuses all quarantine requests on a gateway that runs without a replicator."""
 
-    @mark(api.StartComparison)
-    @mark(api.StartRepair)
-    @mark(api.GetComparison)
-    @mark(api.ListChanges)
-    @mark(api.GetChange)
-    @mark(api.GetValue)
-    @mark(api.DiscardChanges)
-    @mark(api.ReapplyChange)
-    @mark(api.StartBulkAction)
-    @mark(api.GetBulkAction)
-    @mark(api.StopBulkAction)
-    @mark(api.ListArchives)
-    @mark(api.DeleteArchive)
+    @tag_method(api.StartComparison)
+    @tag_method(api.StartRepair)
+    @tag_method(api.GetComparison)
+    @tag_method(api.ListChanges)
+    @tag_method(api.GetChange)
+    @tag_method(api.GetValue)
+    @tag_method(api.DiscardChanges)
+    @tag_method(api.ReapplyChange)
+    @tag_method(api.StartBulkAction)
+    @tag_method(api.GetBulkAction)
+    @tag_method(api.StopBulkAction)
+    @tag_method(api.ListArchives)
+    @tag_method(api.DeleteArchive)
     def refuse(self) -> NoReturn:
         raise _build_not_shared_error()
 

@@ -17,11 +17,19 @@ from ...core.i18n.translate import gettext as _
 from ...core.node.api import EventList, GetStatus, ListEvents
 from ...core.rpc.request import ControlRequest, Reply
 from ...core.web import forms
-from ...core.web.access import needs
-from ...core.web.form_fields import required
+from ...core.web.access import requires_permission
+from ...core.web.form_fields import make_required_validator
 from ...core.web.masks import add_mask
 from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
-from ...core.web.page import PageResponse, json_error, may_administer, page, require_valid_form, send, show_message
+from ...core.web.page import (
+    PageResponse,
+    build_json_error,
+    may_administer,
+    page,
+    require_valid_form,
+    send,
+    show_message,
+)
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ..api import STATUS, QuarantineCount
 from ..checks.verdict import judge_all_tables, judge_table
@@ -50,7 +58,7 @@ class ReapplyForm(forms.BaseForm):
 class DeleteArchiveForm(forms.BaseForm):
     """Delete an archived copy."""
 
-    sure = BooleanField(validators=[required(Sentence("Tick this if the data is no longer needed."))])
+    sure = BooleanField(validators=[make_required_validator(Sentence("Tick this if the data is no longer needed."))])
 
 
 class _ReturnLink(TypedDict):
@@ -185,7 +193,7 @@ def _parse_id(field: str | None) -> int:
 # ---- quarantine ----
 
 
-@needs("view")
+@requires_permission("view")
 def show_quarantine() -> PageResponse:
     """List a gateway's quarantined rows."""
     status = send(GetStatus())
@@ -222,7 +230,7 @@ def show_quarantine() -> PageResponse:
     )
 
 
-@needs("view")
+@requires_permission("view")
 def show_change() -> PageResponse:
     """Show one row with its values, before and after."""
     status = send(GetStatus())
@@ -252,7 +260,7 @@ def _list_other_transaction_changes(row: api.Change, node: str) -> list[api.Chan
     return [other for other in listed["rows"] if other["id"] != row["id"]] if listed else []
 
 
-@needs("administer")
+@requires_permission("administer")
 def reapply_change() -> PageResponse:
     """Reapply a change's transaction on the active gateway. On a conflict, show both values and ask."""
     form = ReapplyForm()
@@ -293,7 +301,7 @@ def _render_conflict(error: DataConflict, form: ReapplyForm, row: int, node: str
     ), 409
 
 
-@needs("view")
+@requires_permission("view")
 def export_changes() -> PageResponse:
     return _export_file(request.args.get("format", ""))
 
@@ -315,13 +323,13 @@ def _export_file(file_format: str) -> Response:
 # ---- comparing ----
 
 
-@needs("view")
+@requires_permission("view")
 def show_comparison() -> PageResponse:
     """Show the progress of the comparison, or its last result."""
     return page("verify", status=send(GetStatus()), **_build_comparison_context())
 
 
-@needs("administer")
+@requires_permission("administer")
 def start_comparison() -> PageResponse:
     """Begin a comparison."""
     require_valid_form(forms.ActionForm())
@@ -329,7 +337,7 @@ def start_comparison() -> PageResponse:
     return redirect(url_for(".verify_page"), 303)
 
 
-@needs("administer")
+@requires_permission("administer")
 def start_repair() -> PageResponse:
     """Begin to repair the rows that differ."""
     require_valid_form(forms.ActionForm())
@@ -337,7 +345,7 @@ def start_repair() -> PageResponse:
     return redirect(url_for(".verify_page"), 303)
 
 
-@needs("view")
+@requires_permission("view")
 def show_comparison_progress() -> PageResponse:
     """Return the page fragment with the comparison's progress."""
     return render_template("hsmx_cluster/parts/verify.html", **_build_comparison_context())
@@ -362,7 +370,7 @@ def _build_comparison_context() -> dict[str, object]:
 # ---- archived copies ----
 
 
-@needs("view")
+@requires_permission("view")
 def show_archives() -> PageResponse:
     """List a gateway's archives."""
     status = send(GetStatus())
@@ -381,7 +389,7 @@ def show_archives() -> PageResponse:
     )
 
 
-@needs("administer")
+@requires_permission("administer")
 def confirm_archive_deletion() -> PageResponse:
     """Ask the operator to confirm the deletion of an archive."""
     return _render_deletion_form(
@@ -389,7 +397,7 @@ def confirm_archive_deletion() -> PageResponse:
     )
 
 
-@needs("administer")
+@requires_permission("administer")
 def delete_archive() -> PageResponse:
     """Delete an archive."""
     form = DeleteArchiveForm()
@@ -422,7 +430,7 @@ def _render_deletion_form(form: DeleteArchiveForm, node: str, name: str) -> Page
 # ---- bulk actions ----
 
 
-@needs("administer")
+@requires_permission("administer")
 def confirm_bulk_action() -> PageResponse:
     """Ask to confirm a bulk action on the ticked rows, or on all rows that match the filter."""
     status = send(GetStatus())
@@ -466,7 +474,7 @@ def confirm_bulk_action() -> PageResponse:
     )
 
 
-@needs("administer")
+@requires_permission("administer")
 def start_bulk_action() -> PageResponse:
     """Start a bulk job. Its progress appears above the list."""
     require_valid_form(forms.ActionForm())
@@ -498,7 +506,7 @@ def _parse_selected_ids(fields: MultiDict[str, str]) -> list[int]:
     return ids
 
 
-@needs("administer")
+@requires_permission("administer")
 def stop_bulk_action() -> PageResponse:
     """Stop the bulk job. Finished batches stay applied."""
     require_valid_form(forms.ActionForm())
@@ -507,7 +515,7 @@ def stop_bulk_action() -> PageResponse:
     return _redirect_to_list(node)
 
 
-@needs("view")
+@requires_permission("view")
 def show_bulk_progress() -> PageResponse:
     """Return the page fragment with the bulk action's progress."""
     node = request.args.get("node", "")
@@ -532,7 +540,7 @@ def _parse_action(field: str) -> tuple[api.Action, text.ActionTexts]:
 # ---- REST: reading. The generic view serves the requests that change something ----
 
 
-@needs("view")
+@requires_permission("view")
 def rest_list_changes() -> Response:
     """Return a page of rows."""
     after = request.args.get("after", 0, type=int)
@@ -540,35 +548,35 @@ def rest_list_changes() -> Response:
     return _json_reply(api.ListChanges.matching(replace(_parse_filter(request.args), after=after, limit=limit)))
 
 
-@needs("view")
+@requires_permission("view")
 def rest_get_change(row_id: int) -> Response:
     """Return one row with its values."""
     return _json_reply(api.GetChange(node=request.args.get("node", ""), row_id=row_id))
 
 
-@needs("view")
+@requires_permission("view")
 def rest_get_bulk_action() -> Response:
     """Return the progress of the bulk action."""
     return _json_reply(api.GetBulkAction(node=request.args.get("node", "")))
 
 
-@needs("view")
+@requires_permission("view")
 def rest_list_archives() -> Response:
     """Return a gateway's archived data."""
     return _json_reply(api.ListArchives(node=request.args.get("node", "")))
 
 
-@needs("view")
+@requires_permission("view")
 def rest_export_changes() -> Response:
     """Return all rows as a file, CSV or JSON."""
     try:
         return _export_file(request.args.get("format", "json"))
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)
 
 
 def _json_reply(agent_request: ControlRequest[Reply]) -> Response:
     try:
         return jsonify(send(agent_request))
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)

@@ -13,7 +13,7 @@ import psycopg
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
-from ...core.logs import Trouble
+from ...core.logs import FailureLog
 from ...core.values import write
 from ...errors import ClusterError, cause_of
 from ..api import FollowStatus, ResyncSummary
@@ -68,7 +68,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
     ]
     tables = list(read_shared_tables(peer, publications, scope).values())
     ours = list(describe_local_counterparts(own, tables).values())
-    subscriptions.forget_subscriptions(own)
+    subscriptions.drop_local_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
@@ -239,7 +239,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._progress = Progress()
         self._abandoned = False
         self._term = 0
-        self._trouble = Trouble(log, "Replication from the other gateway has resumed")
+        self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
 
     def state(self) -> FollowStatus:
         under_way = self.under_way()  # read first: a finished task has already stored its error

@@ -267,7 +267,7 @@ class _Rejoin:
         """Drop the subscriptions if one was altered, and mark its tables for comparison."""
         if altered := [stream.name for stream in subscriptions.read_subscription_states(self._own) if stream.altered]:
             self._own.execute(_MARK, (altered,))
-            subscriptions.forget_subscriptions(self._own)
+            subscriptions.drop_local_subscriptions(self._own)
 
     def _was_only_passive(self) -> bool:
         """Return whether this gateway was passive to the end: then it has no unreplicated writes.
@@ -336,7 +336,7 @@ class _Rejoin:
         """
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
         timelines.record_position(self._own, self._peer)
-        subscriptions.forget_subscriptions(self._own)
+        subscriptions.drop_local_subscriptions(self._own)
         return self._branches
 
     def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:

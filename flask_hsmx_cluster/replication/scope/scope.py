@@ -28,7 +28,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal, TypeVar, get_args
 
-from ...core.i18n.sentence import keys_in, restored
+from ...core.i18n.sentence import collect_sentence_keys, restore_sentences
 from ...core.values import OMIT_DEFAULT, REQUIRED, max_length, read, write
 from ...errors import ConfigError, Finding
 
@@ -255,7 +255,7 @@ class Scope:
     def to_json(self) -> str:
         """Serialise the scope for the agent and the replicator. Its findings stay translatable."""
         data = write(self)
-        if keys := keys_in(data.get("findings")):
+        if keys := collect_sentence_keys(data.get("findings")):
             data["sentences"] = keys
         return json.dumps(data, separators=(",", ":"))
 
@@ -267,7 +267,7 @@ class Scope:
                 raise ValueError(f"longer than {MAX_JSON} characters")
             data = json.loads(text)
             keys = data.pop("sentences", None) if isinstance(data, dict) else None
-            return read(cls, restored(data, keys))
+            return read(cls, restore_sentences(data, keys))
         except (TypeError, ValueError, RecursionError) as error:
             raise ConfigError(
                 f"The scope cannot be read: {error!s:.200}", "Restart the agent with `flask cluster agent`."

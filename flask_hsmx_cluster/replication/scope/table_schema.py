@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, NotRequired, TypedDict
 
-from ...core.i18n.sentence import Sentence, joined, printable_only
+from ...core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ...core.values import OMIT_DEFAULT, REQUIRED, max_length, printable, read, write
 from ...errors import Finding
 from .scope import MAX_COLUMNS, digest
@@ -100,7 +100,7 @@ def shorten_to_line(text: str) -> str:
     """Return a text that fits into a table layout. A long or multi-line text is cut, and gets a digest as suffix."""
     if len(text) <= _MAX_TEXT and text.isprintable():
         return text
-    return f"{printable_only(text[:200], ' ')}… {digest(text)}"
+    return f"{replace_unprintable(text[:200], ' ')}… {digest(text)}"
 
 
 def compare_layouts(
@@ -265,7 +265,7 @@ class _TablePair:
                     other_keys=keys[1],
                     passive=self._p,
                 ),
-                joined([Sentence("Use the same key on both gateways."), build_migration_remedy(self._p)]),
+                join_sentences([Sentence("Use the same key on both gateways."), build_migration_remedy(self._p)]),
             )
 
     def _check_enum_labels(self) -> Iterator[Finding]:

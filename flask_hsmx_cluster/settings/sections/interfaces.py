@@ -12,10 +12,10 @@ from ...core.settings.addressing import (
     PORT_NAME,
     UNKNOWN_GATEWAY_REMEDY,
     NetworkIndex,
-    address_fault,
     build_address_finding,
+    find_address_fault,
 )
-from ...core.settings.interfaces import MAX_INTERFACES, NetworkInterface, configured_addresses
+from ...core.settings.interfaces import MAX_INTERFACES, NetworkInterface, get_configured_addresses
 from ...core.settings.model import Settings
 from ...core.values import Address, Interface
 from ...errors import Finding
@@ -27,7 +27,7 @@ _UNKNOWN = Sentence("an unknown gateway")
 def overlay_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
     """Return the ports that are known, with the own addresses that the settings are about to give them."""
     return {
-        node: _overlay_port_addresses(ports, configured_addresses(settings.interfaces, node))
+        node: _overlay_port_addresses(ports, get_configured_addresses(settings.interfaces, node))
         for node, ports in known.items()
     }
 
@@ -136,7 +136,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
     for _entry, _node, address, where in _list_own_addresses(settings):
-        if fault := address_fault(address):
+        if fault := find_address_fault(address):
             yield build_address_finding(address, fault, where)
 
 
@@ -230,7 +230,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     nodes = {node for entry in settings.interfaces for node in entry.addresses}
     indexes = {node: NetworkIndex([*shared, *_list_node_networks(node, settings, known)]) for node in nodes}
     for entry, node, address, where in _list_own_addresses(settings):
-        if address_fault(address):
+        if find_address_fault(address):
             continue
         for port, other, whose in indexes[node].find_overlapping(entry.port, address):
             if other.ip != address.ip:

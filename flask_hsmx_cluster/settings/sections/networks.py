@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from ipaddress import ip_interface
 
 from ...core.i18n.sentence import Sentence
-from ...core.settings.addressing import PORT_NAME, NetworkIndex, address_fault, build_address_finding
-from ...core.settings.model import MAX_SIZE, Settings, router_of, to_dict
+from ...core.settings.addressing import PORT_NAME, NetworkIndex, build_address_finding, find_address_fault
+from ...core.settings.model import MAX_SIZE, Settings, find_router_network, to_dict
 from ...core.settings.networks import (
     MAX_ADVERTISED,
     MAX_ALIASES,
@@ -109,7 +109,7 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
 
 def _check_entries(settings: Settings) -> Iterator[Finding]:
     for where, entry in list_networks_and_aliases(settings):
-        if fault := address_fault(entry.address):
+        if fault := find_address_fault(entry.address):
             yield build_address_finding(entry.address, fault, f"{where}.address")
         if not PORT_NAME.fullmatch(entry.port):
             yield Finding(
@@ -228,7 +228,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     checked: set[tuple[str, Interface]] = set()
     for where, entry in list_networks_and_aliases(settings):
         place = (entry.port, _get_network_address(entry.address))
-        if place in checked or address_fault(entry.address):
+        if place in checked or find_address_fault(entry.address):
             continue
         checked.add(place)
         for port, network, whose in placed.find_overlapping(entry.port, entry.address):
@@ -291,7 +291,7 @@ def _check_advertised(settings: Settings) -> Iterator[Finding]:
                 f"{where}.dns",
             )
         elif network.dns is not None and (
-            fault := address_fault(ip_interface(network.dns))
+            fault := find_address_fault(ip_interface(network.dns))
             if network.dns.version == 6
             else Sentence("is not an IPv6 address")
         ):
@@ -355,8 +355,8 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
                 Sentence("Use IPv4 for both or IPv6 for both."),
                 f"{where}.via",
             )
-        elif (network := router_of(settings, route)) is not None:
-            if fault := address_fault(ip_interface(f"{route.via}/{network[1].network.prefixlen}")):
+        elif (network := find_router_network(settings, route)) is not None:
+            if fault := find_address_fault(ip_interface(f"{route.via}/{network[1].network.prefixlen}")):
                 yield Finding(
                     "via",
                     Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),

@@ -35,7 +35,7 @@ def check(settings: Settings) -> list[Finding]:
     ]
 
 
-def check_new(settings: Settings, present: Settings) -> list[Finding]:
+def check_new_addresses(settings: Settings, present: Settings) -> list[Finding]:
     """Refuse typing errors that older versions accepted. Addresses that are in force already stay valid."""
     stored = {text for target in present.notify for text in (target.address, target.sender, *target.recipients)}
     findings = []
@@ -72,7 +72,7 @@ def check_peer_protocol(settings: Settings, name: str, protocol: int) -> list[Fi
     ]
 
 
-def check_sizes(row: Mapping[str, object], where: str) -> Iterator[Finding]:
+def check_field_lengths(row: Mapping[str, object], where: str) -> Iterator[Finding]:
     """Check a typed target against the limits, before it is read as a :class:`Target`."""
     for key, value in row.items():
         limit = config.MAX_URL_LENGTH if key == "address" else config.MAX_TEXT_LENGTH
@@ -231,10 +231,10 @@ def _parse_host(target: Target) -> str:
     with suppress(ValueError, KeyError):
         match target.kind:
             case "mail":
-                return config.mail_server(target)[0]
+                return config.parse_mail_server(target)[0]
             case "webhook":
-                return config.webhook(target).hostname or ""
+                return config.parse_webhook_url(target).hostname or ""
             case "syslog":
-                transport, host, _port = config.syslog_server(target)
+                transport, host, _port = config.parse_syslog_server(target)
                 return "localhost" if transport == "unix" else host
     return ""

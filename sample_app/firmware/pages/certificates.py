@@ -84,8 +84,8 @@ def _render_page(upload: Any = None, make: Any = None) -> str:
         "firmware/certificates.html",
         rows=[(row, days_left(row.valid_until)) for row in rows],
         own=own,
-        in_force=https.shown(_get_state_dir(), https.IN_FORCE) if own else None,
-        installed=https.shown(_get_state_dir(), https.INSTALLED) if own else None,
+        in_force=https.read_certificate_info(_get_state_dir(), https.IN_FORCE) if own else None,
+        installed=https.read_certificate_info(_get_state_dir(), https.INSTALLED) if own else None,
         upload=upload or UploadForm(formdata=None),
         make=make or SelfSignedForm(formdata=None),
     )

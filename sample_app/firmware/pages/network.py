@@ -72,7 +72,7 @@ def _load_daemon_result() -> network.Result | None:
 
 def _load_requested_addresses() -> Mapping[str, tuple[str, ...]]:
     """Return the port addresses that the cluster settings manage. They can be changed only in those settings."""
-    requested = network.load_requested(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.STATED_FILE)
+    requested = network.load_requested(Path(current_app.config["HSMX_CLUSTER_STATE_DIR"]) / network.REQUESTED_FILE)
     return requested.ports if requested.in_cluster else {}
 
 

@@ -15,10 +15,10 @@ from unittest import mock
 
 from flask_hsmx_cluster.arbiter import etcd
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
-from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd
+from flask_hsmx_cluster.arbiter.etcd import MAX_REPLY_BYTES, Etcd
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.rpc.worker_api import AcquireGrant
-from tests.unit.arbiter.test_arbiter import HEADER, ok
+from tests.unit.arbiter.test_arbiter import HEADER, build_ok_response
 
 from ..target import InvariantViolated, Target, line
 from .server import Connection, patch_connections
@@ -50,7 +50,7 @@ class _RecordingSocket:
 
 class FuzzTarget(Target):
     name = "arbiter_answer"
-    longest = 2 * MAX_ANSWER
+    longest = 2 * MAX_REPLY_BYTES
     is_json = True
     words = (
         b"ID",
@@ -75,11 +75,11 @@ class FuzzTarget(Target):
 
     def seeds(self) -> list[bytes]:
         rest = [_OURS, HEADER, HEADER]
-        last = ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
+        last = build_ok_response(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)
         return [
             *(line([_LEASE, transaction, {"result": _LEASE}, *rest]) for transaction in (_TAKEN, _THEIRS)),
             line([_LEASE, _OURS, {"result": {}}, _LEASE, *rest]),
-            ok({**_LEASE, **_OURS, **HEADER, "result": _LEASE}),
+            build_ok_response({**_LEASE, **_OURS, **HEADER, "result": _LEASE}),
             last,
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
             b'HTTP/1.1 503 No\r\nContent-Length: 21\r\n\r\n{"error":"no leader"}',
@@ -113,4 +113,4 @@ def _answers(data: bytes) -> Iterator[bytes]:
         bodies = json.loads(data)
     except (ValueError, RecursionError):
         bodies = None
-    return map(ok, bodies) if isinstance(bodies, list) else repeat(data)
+    return map(build_ok_response, bodies) if isinstance(bodies, list) else repeat(data)

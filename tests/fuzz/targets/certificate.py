@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from flask_hsmx_cluster.renewal.certificate import Certificate
 from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse
-from tests.unit.renewal.test_probe import make
+from tests.unit.renewal.test_probe import make_expired_certificate
 
 from ..target import Target
 
@@ -21,7 +21,14 @@ class FuzzTarget(Target):
 
     def seeds(self) -> list[bytes]:
         names = x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")), x509.RFC822Name("a@example")
-        return [made.public_bytes(Encoding.DER) for made, _ in (make(), make(*names), make(*names * 50))]
+        return [
+            made.public_bytes(Encoding.DER)
+            for made, _ in (
+                make_expired_certificate(),
+                make_expired_certificate(*names),
+                make_expired_certificate(*names * 50),
+            )
+        ]
 
     def take(self, data: bytes) -> bool:
         try:

@@ -103,7 +103,7 @@ class FuzzTarget(Target):
 
     def take(self, data: bytes) -> bool:
         try:
-            verb, arguments, _user = control_server._parse(self._system.without_placeholders(data))
+            verb, arguments, _user = control_server._parse_request(self._system.without_placeholders(data))
             answer = self._server._dispatch(self._system.world.a.agent.control.read(verb, arguments))
         except ClusterError as error:
             answer = error.as_dict()

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 
 from flask_hsmx_cluster.core.decision import evidence
 from flask_hsmx_cluster.core.heartbeat.datagram import Codec
-from flask_hsmx_cluster.core.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse
+from flask_hsmx_cluster.core.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse_frame
 from tests.unit.heartbeat.test_runtime import PEER_MAC
 
 from ..target import InvariantViolated, Target
@@ -54,7 +54,7 @@ class FuzzTarget(Target):
         self._system.now += 0.001
         self._system.receive_frame(data)
         self._system.runtime.turn()
-        return isinstance(parse(data), AddressClaim | OtherFrame)
+        return isinstance(parse_frame(data), AddressClaim | OtherFrame)
 
     def state(self) -> Hashable:
         runtime = self._system.runtime

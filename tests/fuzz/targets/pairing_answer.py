@@ -8,7 +8,7 @@ from unittest import mock
 
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.membership import pairing
-from tests.unit.gateways import ENDS_OF_B, settings_of_one
+from tests.unit.gateways import ENDS_OF_B, make_single_node_settings
 
 from ..pair import EVENTS, FuzzPair
 from ..target import InvariantViolated, Target, line
@@ -29,7 +29,7 @@ class FuzzTarget(Target):
         self._heard: list[bytes] = []
 
     def _join(self) -> None:
-        code = self._system.world.a.service.create(settings_of_one())["code"]
+        code = self._system.world.a.service.create(make_single_node_settings())["code"]
         self._number = -1
         on_answer = pairing.Joiner.on_answer
 

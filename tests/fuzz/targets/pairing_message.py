@@ -8,7 +8,7 @@ from collections.abc import Hashable
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.membership.invitation import InvitationManager
 from flask_hsmx_cluster.membership.pairing import MAX_SESSIONS
-from tests.unit.gateways import settings_of_one
+from tests.unit.gateways import make_single_node_settings
 
 from ..pair import EVENTS, FuzzPair
 from ..target import InvariantViolated, Target
@@ -24,7 +24,7 @@ class FuzzTarget(Target):
         self._begin()
 
     def _begin(self) -> None:
-        self._system.world.a.service.create(settings_of_one())
+        self._system.world.a.service.create(make_single_node_settings())
 
     def seeds(self) -> list[bytes]:
         joiner = pairing.Joiner("bb" * 16, pairing.code_hash(pairing.new_code()))

@@ -13,7 +13,7 @@ from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.invitation import InvitationManager
-from tests.unit.gateways import ENDS_OF_B, settings_of_one
+from tests.unit.gateways import ENDS_OF_B, make_single_node_settings
 from tests.unit.replication.test_forming import SCOPE
 
 from ..pair import EVENTS, FuzzPair
@@ -48,7 +48,7 @@ class FuzzTarget(Target):
         self._begin()
 
     def _begin(self) -> None:
-        self._code = self._system.world.a.service.create(settings_of_one())["code"]
+        self._code = self._system.world.a.service.create(make_single_node_settings())["code"]
         self._introduction = line(
             {"verb": "introduce", "arguments": {"facts": self._facts(), "ends": ENDS_OF_B}},
         )
@@ -75,7 +75,7 @@ class FuzzTarget(Target):
         return [self._system.with_placeholders(message) for message in messages]
 
     def _ask(self, payload: bytes) -> bytes:
-        if self._joiner is None or self._joiner._established().count >= pairing.MAX_REQUESTS - 1:
+        if self._joiner is None or self._joiner._require_channel().count >= pairing.MAX_REQUESTS - 1:
             self._joiner = pairing.Joiner(self._system.ids[1], pairing.code_hash(self._code))
             self._joiner.on_offer(self._post(self._joiner.hello()))
             self._joiner.on_answer(self._post(self._joiner.request(self._introduction)))

@@ -68,8 +68,10 @@ class FuzzTarget(Target):
             return False
         if model.from_dict(json.loads(json.dumps(model.to_dict(settings)))) != settings:
             raise InvariantViolated("settings are not what they were when they are told again")
-        if not any(finding.blocking for finding in [*rules.check(settings, _PORTS), *rules.missing(settings)]):
-            topology.watched_addresses(settings), topology.advertisements_by_port(settings)
+        if not any(
+            finding.blocking for finding in [*rules.check(settings, _PORTS), *rules.check_missing_passwords(settings)]
+        ):
+            topology.list_watched_addresses(settings), topology.build_advertisements(settings)
             for node in settings.nodes:
                 list(peers_of(settings, node.node_id))
         return True

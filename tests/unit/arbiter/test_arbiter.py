@@ -16,7 +16,7 @@ import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
-from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
+from flask_hsmx_cluster.arbiter.etcd import MAX_REPLY_BYTES, Etcd, NoAnswer
 from flask_hsmx_cluster.arbiter.manager import ALARM_DELAY_S, ArbiterManager
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
@@ -46,7 +46,7 @@ Answer = Callable[[str, dict[str, Any]], bytes | None]
 HEADER = {"header": {"revision": "7"}}
 
 
-def ok(body: object) -> bytes:
+def build_ok_response(body: object) -> bytes:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(content), content)
 
@@ -134,19 +134,19 @@ class FakeEtcd:
             case "/v3/lease/grant":
                 self.leases.add(lease := str(7000 + len(self.leases)))
                 self.ttl = question["TTL"]
-                return ok({**HEADER, "ID": lease, "TTL": question["TTL"]})
+                return build_ok_response({**HEADER, "ID": lease, "TTL": question["TTL"]})
             case "/v3/lease/keepalive":
                 alive = {"TTL": self.ttl} if question["ID"] in self.leases else {}
-                return ok({"result": {**HEADER, "ID": question["ID"], **alive}})
+                return build_ok_response({"result": {**HEADER, "ID": question["ID"], **alive}})
             case "/v3/lease/revoke":
                 self.leases.discard(question["ID"])
                 if self.lease == question["ID"]:
                     self.owner = None
-                return ok(HEADER)
+                return build_ok_response(HEADER)
             case "/v3/kv/txn":
-                return ok({**HEADER, **self._txn(question)})
+                return build_ok_response({**HEADER, **self._txn(question)})
             case _:
-                return ok(HEADER)
+                return build_ok_response(HEADER)
 
     def _txn(self, question: dict[str, Any]) -> dict[str, Any]:
         def is_comparison_true(etcd: dict[str, Any]) -> bool:
@@ -256,13 +256,13 @@ def reply_with(content: bytes | None) -> Answer:
 
 HOSTILE: dict[str, tuple[bytes | None, str]] = {
     "no HTTP": (b"\0\1\2 garbage\r\n\r\n", "not valid HTTP"),
-    "no JSON": (ok(b"<html>welcome</html>"), "not from etcd"),
-    "a list": (ok([1]), "not from etcd"),
-    "nothing of etcd": (ok({}), "not from etcd"),
-    "nested": (ok(b"[" * 50_000), "not from etcd"),
-    "huge": (ok(b" " * (MAX_ANSWER + 1)), "too long for etcd"),
+    "no JSON": (build_ok_response(b"<html>welcome</html>"), "not from etcd"),
+    "a list": (build_ok_response([1]), "not from etcd"),
+    "nothing of etcd": (build_ok_response({}), "not from etcd"),
+    "nested": (build_ok_response(b"[" * 50_000), "not from etcd"),
+    "huge": (build_ok_response(b" " * (MAX_REPLY_BYTES + 1)), "too long for etcd"),
     "a chunk without an end": (
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_REPLY_BYTES,
         "not valid HTTP",
     ),
     "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "not valid HTTP"),
@@ -291,7 +291,9 @@ def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, stat
     server = serve(FakeEtcd())
     with client(make_config(authority, server.port)) as etcd:
         etcd.hold("/k", "a", 6)
-        server.answer = reply_with(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
+        server.answer = reply_with(
+            build_ok_response({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1)
+        )
         with pytest.raises(NoAnswer, match=r": no leader$"):
             etcd.hold("/k", "a", 6)
 
@@ -308,7 +310,7 @@ def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, stat
 def test_error_message_of_each_etcd_version_is_reported(
     authority: Authority, serve: Any, body: object, expected: str
 ) -> None:
-    server = serve(reply_with(ok(body).replace(b"200 OK", b"503 No")))
+    server = serve(reply_with(build_ok_response(body).replace(b"200 OK", b"503 No")))
     with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer, match=f"status 503{expected}$"):
         etcd.probe()
 
@@ -324,7 +326,7 @@ def test_error_message_of_each_etcd_version_is_reported(
 def test_error_names_a_server_only_certificate_as_the_cause(
     authority: Authority, serve: Any, usages: list[Any], reason: str, named: bool
 ) -> None:
-    server = serve(reply_with(ok({"error": reason}).replace(b"200 OK", b"503 No")))
+    server = serve(reply_with(build_ok_response({"error": reason}).replace(b"200 OK", b"503 No")))
     server.context.load_cert_chain(*authority.certify("server", "127.0.0.1", usages=usages))
     with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
         etcd.probe()
@@ -337,7 +339,11 @@ def reply_with_changed_fields(path: str, **parts: Any) -> Answer:
 
     def answer(request_path: str, question: dict[str, Any]) -> bytes:
         content = model(request_path, question)
-        return ok({**json.loads(content.split(b"\r\n\r\n")[1]), **parts}) if request_path == path else content
+        return (
+            build_ok_response({**json.loads(content.split(b"\r\n\r\n")[1]), **parts})
+            if request_path == path
+            else content
+        )
 
     return answer
 
@@ -367,7 +373,7 @@ def test_etcd_reply_with_invalid_fields_does_not_grant_the_key(
 
 
 def test_slowly_sent_etcd_reply_times_out(authority: Authority, serve: Any) -> None:
-    server = serve(reply_with(ok(HEADER)), step_s=0.05)
+    server = serve(reply_with(build_ok_response(HEADER)), step_s=0.05)
     with client(make_config(authority, server.port), 0.3) as etcd, pytest.raises(NoAnswer, match="timed out"):
         etcd.probe()
 
@@ -389,7 +395,7 @@ def test_server_without_tls_gets_no_request(authority: Authority) -> None:
             connection, _ = plain.accept()
             with connection:
                 received.append(connection.recv(3))
-                connection.sendall(ok(HEADER))
+                connection.sendall(build_ok_response(HEADER))
 
         thread = threading.Thread(target=answer)
         thread.start()
@@ -404,7 +410,7 @@ def test_reconnect_after_a_closed_connection_uses_tls(
 ) -> None:
     """By default ``http.client`` reconnects without TLS, and would trust any server at that address."""
     monkeypatch.setattr("http.client.HTTPConnection.connect", lambda _self: pytest.fail("it asks in the clear"))
-    server = serve(reply_with(ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
+    server = serve(reply_with(build_ok_response(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
     with client(make_config(authority, server.port)) as etcd:
         etcd.probe()
         etcd.probe()
@@ -514,7 +520,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
         "word": None,
     }
     assert list(manager.preflight()) == list(manager.alarm_status()) == []
-    server.answer = reply_with(ok([]))
+    server.answer = reply_with(build_ok_response([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.SILENT

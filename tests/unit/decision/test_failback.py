@@ -57,7 +57,7 @@ def test_preference_is_cleared_when_that_gateway_leaves() -> None:
 
 
 def test_preferred_gateway_is_stored(tmp_path: Path) -> None:
-    revision_state = RevisionState(revisions.draft(None, PREFERRING, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft_revision(None, PREFERRING, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.sqlite")
     store.save_revision_state(revision_state, [KEY])
     store.close()

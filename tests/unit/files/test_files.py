@@ -273,7 +273,7 @@ def test_rsync_dry_run_and_progress_output_are_parsed() -> None:
     ]
     items = list(dry_run.items(lines))
     assert [item.mode for item in items] == [0o100664, 0o40775, 0o100770, 0o100660, 0, 0]
-    assert dry_run.planned(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
+    assert dry_run.summarise_dry_run(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
     assert dry_run.progress("        1001 100%  977.54kB/s    0:00:00 (xfr#2, to-chk=0/3)") == (2, 1001)
     assert dry_run.progress("recv 100 a") is None
     assert dry_run.has_space(107, 10**9)

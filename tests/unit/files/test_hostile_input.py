@@ -222,5 +222,5 @@ def test_new_hard_links_and_symlinks_are_not_expected_to_be_written(tmp_path: Pa
 def test_dry_run_summary_distinguishes_files_from_directories() -> None:
     lines = [f"*deleting  --------- del. 0 {name}" for name in ("d/", "a")]
     lines += [">f+++++++++rw-rw-r-- recv 4 b", "cd+++++++++rwxrwxr-x recv 4096 e/"]
-    plan = dry_run.planned(dry_run.items(lines))
+    plan = dry_run.summarise_dry_run(dry_run.items(lines))
     assert (plan.deletions, plan.deleted_files, plan.files) == (2, 1, 1)

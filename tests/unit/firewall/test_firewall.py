@@ -17,7 +17,7 @@ from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.firewall import check
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import MOST_PEERS, Peer, Rule, Use, peers_of, rules, services
-from tests.web.fake_agent import OWN_ID, PEER_ID, cluster_settings
+from tests.web.fake_agent import OWN_ID, PEER_ID, make_cluster_settings
 
 SYNC = Peer(ip_address("10.99.0.2"), "sync")
 BACKUP = Peer(ip_address("fd00:98::2"), "backup")
@@ -81,13 +81,13 @@ def test_configured_ports_are_used() -> None:
 
 
 def test_peers_of_returns_the_other_gateways_addresses() -> None:
-    settings = from_dict(cluster_settings())
+    settings = from_dict(make_cluster_settings())
     assert [(item.kind, str(item.address)) for item in peers_of(settings, OWN_ID)] == [
         ("sync", "192.168.254.2"),
         ("backup", "172.31.0.2"),
     ]
     assert [str(item.address) for item in peers_of(settings, PEER_ID)] == ["192.168.254.1", "172.31.0.1"]
-    assert not list(peers_of(from_dict(cluster_settings(paired=False)), OWN_ID))
+    assert not list(peers_of(from_dict(make_cluster_settings(paired=False)), OWN_ID))
     assert len(settings.links) <= MOST_PEERS
 
 

@@ -36,7 +36,7 @@ class Kernel:
         self.refuses = ""
         self.commits = 0
 
-    def listed(self, name: str) -> str:
+    def list_table(self, name: str) -> str:
         assert name == TABLE
         if self.refuses:
             raise ToolFailed(self.refuses, "Mend it.")

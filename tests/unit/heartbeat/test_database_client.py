@@ -25,7 +25,7 @@ class Link:
     def fileno(self) -> None:
         return None
 
-    def distrust(self) -> None:
+    def mark_broken(self) -> None:
         raise AssertionError("the client cannot read a message")
 
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:

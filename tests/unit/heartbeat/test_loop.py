@@ -178,7 +178,7 @@ def test_event_callback_runs_before_the_disk_write() -> None:
     order: list[str] = []
     store = SimpleNamespace(store_event=lambda kind, *_rest: order.append(f"written: {kind}"))
     writer = StoreWriter(store)  # type: ignore[arg-type]
-    writer.when("active", lambda: order.append("told"))
+    writer.on_event("active", lambda: order.append("told"))
     writer.record("passive", "info", "Became passive.")
     writer.record("active", "info", "Became active.")
     writer.close()
@@ -203,13 +203,13 @@ def test_failed_durable_write_is_retried_until_it_succeeds(monkeypatch: pytest.M
         return write
 
     writer = StoreWriter(SimpleNamespace())  # type: ignore[arg-type]
-    writer.keep("term", job("the term before"))
+    writer.submit_with_retry("term", job("the term before"))
     assert tried.wait(60)
-    writer.keep("term", job("the term"))
+    writer.submit_with_retry("term", job("the term"))
     full[0] = False
     assert written.wait(60)
     full[0] = True
-    writer.keep("terms", job("terms"))
+    writer.submit_with_retry("terms", job("terms"))
     full[0] = False
     writer.close()
     assert order in (["the term", "terms"], ["the term before", "the term", "terms"])
@@ -231,10 +231,10 @@ def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: py
     def event() -> None:
         """Queue another event, so that the flood never ends."""
         if not written.wait(0.001):
-            writer.do(event)
+            writer.submit(event)
 
-    writer.do(event)
-    writer.keep("term", write)
+    writer.submit(event)
+    writer.submit_with_retry("term", write)
     assert written.wait(60)
     writer.close()
 

@@ -29,7 +29,7 @@ class Gateway:
         runtime.lease.addresses = runtime.lease.networks = [SHARED]
         runtime.lease.routes = []
         runtime.reconciler.own = [KernelAddress(2, "10.0.0.1", 24, None)]
-        runtime.requests.route_to = lambda to, source=b"": self.route(to) if to[0] == 10 else self.default
+        runtime.requests.look_up_route = lambda to, source=b"": self.route(to) if to[0] == 10 else self.default
         self.default = KernelRoute(9)
         self.diverted = False
         runtime.dispatch = lambda report: self.core.health.report(report.cause, report.bad, 0.0)

@@ -32,16 +32,16 @@ from flask_hsmx_cluster.core.heartbeat.router_advertiser import (
     Advertiser,
 )
 from flask_hsmx_cluster.core.linux.router_advertisement import (
-    PREFERRED_S,
+    PREFERRED_LIFETIME_S,
     ROUTER_LIFETIME_S,
-    VALID_S,
+    VALID_LIFETIME_S,
     Advertisement,
     OtherRouter,
     Prefix,
     Solicitation,
+    derive_link_local,
     encode,
     parse,
-    virtual_link_local,
 )
 from flask_hsmx_cluster.core.settings.networks import Network
 from tests.unit.heartbeat.test_runtime import core_at, runtime_of
@@ -135,9 +135,9 @@ def test_advertisement_parses_in_scapy() -> None:
         (option.prefix, option.prefixlen, option.L, option.A, option.validlifetime, option.preferredlifetime)
         for option in (first, second, third)
     ] == [
-        ("2001:db8:5::", 64, 1, 1, VALID_S, PREFERRED_S),
-        ("2001:db8:7::", 56, 1, 0, VALID_S, PREFERRED_S),
-        ("2001:db8:6::", 64, 1, 1, VALID_S, 0),
+        ("2001:db8:5::", 64, 1, 1, VALID_LIFETIME_S, PREFERRED_LIFETIME_S),
+        ("2001:db8:7::", 56, 1, 0, VALID_LIFETIME_S, PREFERRED_LIFETIME_S),
+        ("2001:db8:6::", 64, 1, 1, VALID_LIFETIME_S, 0),
     ]
     servers = third.payload
     assert isinstance(servers, ICMPv6NDOptRDNSS)
@@ -154,11 +154,11 @@ def test_largest_advertisement_fits_into_one_packet() -> None:
 
 
 def test_link_local_address_is_unique_per_cluster_and_port() -> None:
-    address = virtual_link_local("cluster", "lan0")
-    assert address == virtual_link_local("cluster", "lan0")
+    address = derive_link_local("cluster", "lan0")
+    assert address == derive_link_local("cluster", "lan0")
     assert address.ip.is_link_local
     assert address.network.prefixlen == 64
-    assert len({address, virtual_link_local("cluster", "lan1"), virtual_link_local("another", "lan0")}) == 3
+    assert len({address, derive_link_local("cluster", "lan1"), derive_link_local("another", "lan0")}) == 3
 
 
 @given(st.binary(max_size=64))
@@ -187,7 +187,7 @@ def test_networks_of_a_port_share_one_advertisement() -> None:
         Network(ip_interface("10.20.0.1/16"), "lan3"),
     )
     settings = replace(GOOD, networks=networks)
-    assert topology.advertisements_by_port(settings) == {
+    assert topology.build_advertisements(settings) == {
         "lan0": Advertisement(
             (Prefix(GUESTS, True), Prefix(STAFF, False)), managed=True, dns=(IPv6Address("2001:db8:5::1"),)
         ),
@@ -198,9 +198,11 @@ def test_networks_of_a_port_share_one_advertisement() -> None:
         for planned in topology.planned_addresses(settings)
         if planned.address.is_link_local
     }
-    assert link_local == {name: virtual_link_local(GOOD.cluster_id, name) for name in ("lan0", "lan1", "lan2")}
+    assert link_local == {name: derive_link_local(GOOD.cluster_id, name) for name in ("lan0", "lan1", "lan2")}
     assert all(
-        not address.address.is_link_local for some in topology.watched_addresses(settings).values() for address in some
+        not address.address.is_link_local
+        for some in topology.list_watched_addresses(settings).values()
+        for address in some
     )
 
 
@@ -218,7 +220,7 @@ def test_new_active_gateway_advertises_at_once_and_then_at_longer_intervals(forw
     gaps = [later - earlier for earlier, later in zip(times[INITIAL_COUNT - 1 :], times[INITIAL_COUNT:], strict=False)]
     assert gaps
     assert all(MIN_INTERVAL_S <= gap <= MAX_INTERVAL_S for gap in gaps)
-    assert wire.sent == [(2, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})] * len(times)
+    assert wire.sent == [(2, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_LIFETIME_S})] * len(times)
     assert ROUTER_LIFETIME_S >= 3 * MAX_INTERVAL_S, "two that are lost take no router away"
 
 
@@ -343,8 +345,8 @@ def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNames
     advertiser.continue_from(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
     run_advertiser(advertiser, now, now + INITIAL_COUNT * INITIAL_INTERVAL_S)
-    lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S, "2001:db8:6::": 0})
-    lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_S})
+    lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_LIFETIME_S, "2001:db8:6::": 0})
+    lan5 = (5, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_LIFETIME_S})
     assert sorted(wire.sent, key=str) == [lan4] * INITIAL_COUNT + [lan5] * INITIAL_COUNT, "lan2 goes on as it was"
     wire.sent.clear()
     run_advertiser(advertiser, now, now + 2 * MAX_INTERVAL_S)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.watchdog import Watchdog, ending
+from flask_hsmx_cluster.core.heartbeat.watchdog import Watchdog, notify_stopping
 
 
 def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -16,6 +16,6 @@ def test_systemd_is_notified_of_start_liveness_and_stop(tmp_path: Path, monkeypa
         systemd.settimeout(5)
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
         Watchdog().ping()
-        ending()
+        notify_stopping()
         assert [systemd.recv(100) for _ in range(3)] == [b"READY=1", b"WATCHDOG=1", b"STOPPING=1\nWATCHDOG_USEC=0"]
-    ending()  # nobody listens any more
+    notify_stopping()  # nobody listens any more

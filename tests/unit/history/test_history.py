@@ -19,7 +19,7 @@ from flask_hsmx_cluster.history import archive, recorder, timeline
 from flask_hsmx_cluster.history.archive import Archive, EventHeader, Sample
 from flask_hsmx_cluster.history.manager import HistoryManager
 
-from ..gateways import ENDS_OF_B, settings_of_one
+from ..gateways import ENDS_OF_B, make_single_node_settings
 from .pair import NOON, Pair
 
 pytestmark = pytest.mark.slow
@@ -82,7 +82,7 @@ def test_the_history_request_never_waits_for_the_peer(pair: Pair) -> None:
 @pytest.mark.parametrize("ahead_s", [-7200.0, pytest.param(45.0, marks=THOROUGH)])
 def test_events_are_ordered_correctly_despite_clock_offsets(pair: Pair, ahead_s: float) -> None:
     pair.ahead_s["B"] = ahead_s
-    with user.acting("ann"):
+    with user.act_as("ann"):
         pair.record("A", "passive", "info", "Became passive: it was asked to")
     pair.record("B", "active", "info", "Became active in term 2: it was asked to")
     pair.record("A", "degraded", "warning", "Writes are confirmed by one gateway only")
@@ -251,7 +251,7 @@ def test_a_gateway_that_joins_brings_no_events_of_another_cluster(pair: Pair, sa
     world.b.service.leave()
     if not same_cluster:
         world.a.service.leave()
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     world.b.service.join("10.9.0.1", world.a.service.pairing_code()["code"], ENDS_OF_B)
     pair.record("B", "stall", "warning", "After the join")
     for _ in range(2):
@@ -300,7 +300,7 @@ def test_the_history_file_size_is_limited(tmp_path: Any, monkeypatch: pytest.Mon
 
 
 def test_an_unplanned_failover_is_not_hidden_by_a_requested_one(pair: Pair) -> None:
-    with user.acting("ann"):
+    with user.act_as("ann"):
         pair.record("B", "passive", "info", "Became passive: an operator requested a failover")
         pair.record("A", "active", "info", "Became active in term 3: an operator requested a failover")
     pair.job("B", "copy history")

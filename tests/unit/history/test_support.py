@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.core.i18n.sentence import Sentence, with_keys
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, add_sentence_keys
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.history import machine, support, support_file
 from flask_hsmx_cluster.history.config import SUPPORT_PARTS
@@ -99,7 +99,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
     content = collect_support_file(pair)
-    serialized = json.dumps(with_keys(content))
+    serialized = json.dumps(add_sentence_keys(content))
     for secret in (
         "Zx81",
         "Qq72",

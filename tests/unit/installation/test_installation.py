@@ -25,7 +25,7 @@ from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.installation import checks, machine, unit
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.services.config import ServicesConfig, service_from
+from flask_hsmx_cluster.services.config import ServicesConfig, parse_service
 from tests.unit.network.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
@@ -75,12 +75,12 @@ ReadWritePaths=/srv/portal "/srv/my disk"
 
 
 def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
-    assert machine.site_of(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
+    assert machine.build_site(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
     unit.INSTALLED.parent.mkdir(parents=True)
     unit.INSTALLED.write_text(BY_HAND)
     configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     for _ in range(2):
-        text = unit.render(machine.site_of(configured, "x:app", []))
+        text = unit.render(machine.build_site(configured, "x:app", []))
         settings = unit.read(text)
         former = unit.read(BY_HAND)
         # The last setting wins.
@@ -239,7 +239,7 @@ def test_purge_removes_state_and_shared_memory_directories(root: Path, monkeypat
 def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
     state_dir = root / "state"
     store = NodeStore(state_dir / "node.sqlite")
-    store.save_revision_state(RevisionState(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
+    store.save_revision_state(RevisionState(revisions.draft_revision(None, GOOD, A, "A", "now", KEY)), [KEY])
     store.close()
     installer = machine.Installer(config(HSMX_CLUSTER_STATE_DIR=str(state_dir)), mock.Mock(return_value=""))
     with pytest.raises(RequestRefused, match="still in a cluster"):
@@ -314,7 +314,7 @@ def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...]
 
 @pytest.mark.parametrize(("service", "missing"), [({"unit": "kea.service"}, True), ({"run": ["/bin/dhcpd"]}, False)])
 def test_polkit_rule_is_required_only_for_systemd_services(root: Path, service: dict[str, Any], missing: bool) -> None:
-    configured = ServicesConfig((service_from({"name": "DHCP", **service}),)).to_json()
+    configured = ServicesConfig((parse_service({"name": "DHCP", **service}),)).to_json()
     for text in (configured, json.dumps(json.loads(configured), separators=(",", ":"))):
         findings = checks._check_service_rights(
             checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text))
@@ -336,7 +336,7 @@ def test_units_need_polkitd_and_a_rule_that_lists_them(
     installed = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": listed}])
     machine.Installer(installed, mock.Mock(return_value="")).install(SITE)
     monkeypatch.setattr(checks.shutil, "which", lambda *_arguments, **_options: pkaction)
-    services = ServicesConfig((service_from({"name": "DHCP", "unit": "kea.service"}),)).to_json()
+    services = ServicesConfig((parse_service({"name": "DHCP", "unit": "kea.service"}),)).to_json()
     host = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
     assert [finding.key for finding in checks._check_service_rights(host)] == keys
 

@@ -30,7 +30,7 @@ from flask_hsmx_cluster.settings.address_conflicts import check_own_addresses
 from flask_hsmx_cluster.settings.interface_edit import Row
 from flask_hsmx_cluster.settings.ports import parse_own_addresses
 from flask_hsmx_cluster.settings.sections import interfaces as interfaces_rules
-from tests.unit.gateways import World, in_memory, port, without_real_links
+from tests.unit.gateways import World, make_memory_directory, port, stub_link_checks
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
 KEY = Key(1, b"k" * 32)
@@ -95,7 +95,7 @@ def test_malformed_interfaces_are_refused(rows: Any) -> None:
 def test_node_store_keeps_interfaces_and_upgrades_an_older_schema(tmp_path: Path) -> None:
     store = NodeStore(tmp_path / "node.sqlite", "A")
     store.identify("m", {})
-    store.save_revision_state(RevisionState(revisions.draft(None, BOTH, A, "A", "now", KEY)))
+    store.save_revision_state(RevisionState(revisions.draft_revision(None, BOTH, A, "A", "now", KEY)))
     store.close()
     with closing(sqlite3.connect(tmp_path / "node.sqlite")) as database:
         assert database.execute("SELECT count(*) FROM revision_interface").fetchone() == (5,)
@@ -362,8 +362,8 @@ def test_address_comparison_reports_the_current_addresses_of_both_gateways() -> 
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    without_real_links(monkeypatch)
-    with in_memory() as path:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as path:
         world = World(path)
         for number, gateway in enumerate((world.a, world.b), 1):
             gateway.heartbeat.own_ports.append(port("wan0", f"02:00:00:00:09:0{number}", f"203.0.113.{number}/29"))
@@ -453,11 +453,11 @@ def test_own_address_and_its_link_can_be_changed_in_one_revision(world: World, m
 
 def test_failed_address_change_is_retried(world: World) -> None:
     before = wan_addresses(world)
-    world.b.hand.refuse = "203.0.113.4/29"
+    world.b.address_setter.refuse = "203.0.113.4/29"
     answer = propose(world, "A", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))
     assert not answer["delivered"]
     assert wan_addresses(world)[1] == before[1], "B says so, and it is tried again"
-    world.b.hand.refuse = ""
+    world.b.address_setter.refuse = ""
     world.a.jobs()["deliver settings"][1]()
     assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
 

@@ -5,13 +5,13 @@ from types import SimpleNamespace
 from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.interfaces import manager
 from flask_hsmx_cluster.interfaces.other_managers import OtherManager
-from tests.unit.gateways import settings_of_one
+from tests.unit.gateways import make_single_node_settings
 
 
 def test_alarm_keeps_its_start_time_and_clears_when_its_cause_is_gone(monkeypatch) -> None:
     managers = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
-    monkeypatch.setattr(manager, "managers_of", lambda _settings: managers)
-    settings = from_dict(settings_of_one())
+    monkeypatch.setattr(manager, "find_managers_for_settings", lambda _settings: managers)
+    settings = from_dict(make_single_node_settings())
     interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))
     assert "manages lan0" in interfaces.watch()
     before = interfaces.registry.as_dicts(1e9)

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.interfaces.other_managers import (
     check_managers,
     find_managers,
 )
-from tests.unit.gateways import settings_of_one
+from tests.unit.gateways import make_single_node_settings
 
 PORTS = {"lan0": 3, "lan1": 4}
 ADDRESSES = ["10.0.0.100", "fd00::100"]
@@ -214,7 +214,7 @@ def test_advertised_port_without_forwarding_is_reported(monkeypatch: pytest.Monk
     forwards = {"lan0": False, "lan1": True, "lan2": None}
     monkeypatch.setattr(other_managers, "forwards", lambda name, version: forwards[name])
     rows = [{"address": f"fd00:0:0:{at}::1/64", "port": f"lan{at}", "advertise": "slaac"} for at in range(3)]
-    findings = list(check_forwarding(from_dict(settings_of_one(networks=rows))))
+    findings = list(check_forwarding(from_dict(make_single_node_settings(networks=rows))))
     assert [(finding.key, finding.text.split()[0], finding.blocking) for finding in findings] == [
         ("not_forwarding", "lan0", False)
     ]

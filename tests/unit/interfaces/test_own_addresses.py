@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.core.node.own_addresses import FILE, OwnAddresses
 from flask_hsmx_cluster.errors import ConfigError, NetworkError
-from tests.unit.gateways import FakeHand, FakeHeartbeat, port
+from tests.unit.gateways import FakeAddressSetter, FakeHeartbeat, port
 
 
 class Machine:
@@ -24,7 +24,7 @@ class Machine:
         self.events: list[tuple[str, list[str]]] = []
         heartbeat = FakeHeartbeat(1)
         heartbeat.own_ports = [port("wan0", "", *addresses)]
-        self.setter = FakeHand(heartbeat)
+        self.setter = FakeAddressSetter(heartbeat)
         self.start()
 
     def start(self) -> None:

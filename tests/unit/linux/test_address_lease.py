@@ -18,7 +18,7 @@ from flask_hsmx_cluster.core.linux.address_lease import (
     SharedRoute,
     place_on_port,
 )
-from flask_hsmx_cluster.core.linux.netlink import kernel_address
+from flask_hsmx_cluster.core.linux.netlink import parse_address
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.core.settings.model import Settings
 from flask_hsmx_cluster.core.settings.networks import Alias, Network
@@ -42,7 +42,7 @@ class FakeKernel:
         self.lifetimes: list[int | None] = []  #: address lifetimes of the last batch, s
 
     def attempt(self, batch: list[bytearray]) -> dict[int, int]:
-        new = [kernel_address(memoryview(message)[16:]) for message in batch if message[4] == NEW]
+        new = [parse_address(memoryview(message)[16:]) for message in batch if message[4] == NEW]
         self.lifetimes = [address.valid_s for address in new if address] or self.lifetimes
         messages = [(message[4], _make_address(message)) for message in batch]
         self.batches.append(messages)
@@ -62,7 +62,7 @@ class FakeKernel:
 
 
 def _make_address(message: bytearray) -> str:
-    address = kernel_address(memoryview(message)[16:]) if message[4] in (NEW, GONE) else None
+    address = parse_address(memoryview(message)[16:]) if message[4] in (NEW, GONE) else None
     return address.address if address else ""
 
 
@@ -186,7 +186,7 @@ def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
 def list_watched_addresses(settings: Settings) -> dict[str, list[str]]:
     return {
         port: [str(planned.address.ip) for planned in shared]
-        for port, shared in topology.watched_addresses(settings).items()
+        for port, shared in topology.list_watched_addresses(settings).items()
     }
 
 

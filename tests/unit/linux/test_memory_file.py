@@ -14,12 +14,12 @@ def test_memory_file_works_with_and_without_memfd_create(monkeypatch: pytest.Mon
     if not has:
         monkeypatch.delattr(os, "memfd_create", raising=False)
     for inherited in (True, False):
-        descriptor = file_io.memory_file("test", inherited=inherited)
+        descriptor = file_io.create_memory_file("test", inherited=inherited)
         with os.fdopen(descriptor, "r+b") as file:
             assert os.get_inheritable(descriptor) == inherited
             assert os.readlink(f"/proc/self/fd/{descriptor}").startswith("/memfd:test")
             file.write(b"x" * 100)
-    with os.fdopen(file_io.memory_file("test", size=10), "r+b", buffering=0) as file:
+    with os.fdopen(file_io.create_memory_file("test", size=10), "r+b", buffering=0) as file:
         assert file.write(b"x" * 10) == 10
         with pytest.raises(PermissionError):
             file.write(b"x")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
-from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame, parse
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, OtherFrame, parse_frame
 
 MAC = "02:00:00:00:00:01"
 
@@ -15,12 +15,12 @@ def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -
     frames = build_frames([FrameRequest(address, MAC)])[0]
     mac = bytes.fromhex(MAC.replace(":", ""))
     for frame in frames.announcements:
-        assert parse(frame) == AddressClaim(mac, address)
-    assert parse(frames.probe) == OtherFrame(mac)
+        assert parse_frame(frame) == AddressClaim(mac, address)
+    assert parse_frame(frames.probe) == OtherFrame(mac)
 
 
 def test_routed_advertisement_is_no_address_claim() -> None:
     """A routed advertisement has the router's MAC, which may be the peer's (RFC 4861: hop limit 255)."""
     frame = bytearray(build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0])
     frame[21] = 254
-    assert not isinstance(parse(bytes(frame)), AddressClaim)
+    assert not isinstance(parse_frame(bytes(frame)), AddressClaim)

@@ -25,7 +25,14 @@ from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.join import JoinManager, _PairingClient
 from flask_hsmx_cluster.replication.process import ReplicatorProcess
 from flask_hsmx_cluster.services.process import ServicesProcess
-from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, settings_of_one, without_real_links
+from tests.unit.gateways import (
+    ENDS_OF_B,
+    FakeEchoWindow,
+    World,
+    make_memory_directory,
+    make_single_node_settings,
+    stub_link_checks,
+)
 
 DEEP = b"[" * 100_000
 
@@ -62,7 +69,7 @@ def send_raw_request(world: World, payload: bytes) -> Any:
     keys = world.b.store.keys()
     own = world.a.agent.cluster.node_id
     other = world.b.agent.cluster.node_id
-    data, request = seal_request(keys[0], other, own, rpc._receiver_of(own).incarnation, payload)
+    data, request = seal_request(keys[0], other, own, rpc._get_receiver(own).incarnation, payload)
     answer = world.a.service.peer(base64.b64encode(data).decode(), "10.9.0.2")["message"]
     return json.loads(open_answer(base64.b64decode(answer), request))
 
@@ -87,9 +94,9 @@ def test_an_invalid_http_port_of_the_peer_is_not_stored(world: World) -> None:
 
 
 def test_a_deeply_nested_pairing_request_is_refused(caplog: pytest.LogCaptureFixture) -> None:
-    with in_memory() as root:
+    with make_memory_directory() as root:
         world = World(root)
-        code = world.a.service.create(settings_of_one())["code"]
+        code = world.a.service.create(make_single_node_settings())["code"]
 
         def post(data: bytes) -> bytes:
             return base64.b64decode(world.a.service.pair(base64.b64encode(data).decode())["message"])
@@ -106,7 +113,7 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
     running: list[str] = []
     max_running = 0
 
-    class Window(HeardWindow):
+    class Window(FakeEchoWindow):
         def start(self, duration_s: float = 0) -> None:
             nonlocal max_running
             running.append("window")
@@ -116,11 +123,11 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
             running.clear()
             return super().result()
 
-    with in_memory() as root:
-        without_real_links(monkeypatch)
+    with make_memory_directory() as root:
+        stub_link_checks(monkeypatch)
         monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.EchoWindow", Window)
         world = World(root)
-        code = world.a.service.create(settings_of_one())["code"]
+        code = world.a.service.create(make_single_node_settings())["code"]
 
         def post(data: bytes) -> bytes:
             return base64.b64decode(world.a.service.pair(base64.b64encode(data).decode())["message"])
@@ -232,5 +239,5 @@ MANY = "9" * 5000
 
 @pytest.mark.parametrize("line", [f"recv {MANY} x", f"{MANY} 50% 1MB/s 0:00:01 (xfr#{MANY}, to-chk=0/1)"])
 def test_an_overlong_number_in_rsync_output_is_ignored(line: str) -> None:
-    assert dry_run.planned(dry_run.items([line])) == dry_run.DryRun()
+    assert dry_run.summarise_dry_run(dry_run.items([line])) == dry_run.DryRun()
     assert dry_run.progress(line) is None

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.membership.inventory import Inventory
 from flask_hsmx_cluster.membership.invitation import InvitationManager
 from flask_hsmx_cluster.replication.manager import ReplicationManager
 
-from ..gateways import ENDS_OF_B, World, settings_of_one
+from ..gateways import ENDS_OF_B, World, make_single_node_settings
 from ..replication.test_forming import MB, Database, databases, state_of, world  # noqa: F401
 
 
@@ -65,7 +65,7 @@ def test_a_preview_changes_nothing_and_leaves_the_code_valid(
         monkeypatch.setattr(
             world.gateways[name].agent.get(ReplicationManager), "count_rows", lambda n=count: {"public.voucher": n}
         )
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = state_of(world)
     preview = world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
     assert [(preview[key]["name"], preview[key]["rows"]) for key in ("own", "peer")] == [("B", 70), ("A", 2)]

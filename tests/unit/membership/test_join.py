@@ -18,7 +18,15 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PairingFailed,
 from flask_hsmx_cluster.membership import join
 from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.settings import checks
-from tests.unit.gateways import ENDS_OF_B, HeardWindow, World, in_memory, port, settings_of_one, without_real_links
+from tests.unit.gateways import (
+    ENDS_OF_B,
+    FakeEchoWindow,
+    World,
+    make_memory_directory,
+    make_single_node_settings,
+    port,
+    stub_link_checks,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -27,8 +35,8 @@ OTHER_CODE = "0000-0000-0000-0000-0000"
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         yield world
         world.close()
@@ -50,7 +58,7 @@ def list_blocking_keys(error: ChecksFailed) -> set[str]:
 
 
 def test_a_new_cluster_becomes_active_at_once_and_shows_a_pairing_code(world: World) -> None:
-    made = world.a.service.create(settings_of_one())
+    made = world.a.service.create(make_single_node_settings())
     assert made["revision"] == 1
     assert made["expires_in_s"] == 600
     assert len(made["code"].replace("-", "")) == 20
@@ -115,7 +123,7 @@ def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
 
 def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(0)
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     secret = world.a.store.keys()[0].secret
     plain = code.replace("-", "").encode()
@@ -135,7 +143,7 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
     [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "cannot contain 'U'"), ("0" * 19 + "1", "typing error")],
 )
 def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: str, says: str) -> None:
-    world.a.service.create(settings_of_one())
+    world.a.service.create(make_single_node_settings())
     with pytest.raises(PairingFailed, match=says):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert not world.posted
@@ -143,7 +151,7 @@ def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: 
 
 def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: World) -> None:
     """Any guest can send wrong codes, and must not be able to block pairing."""
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     connection = world.a.store.file._engine.raw_connection().driver_connection
     written = set()
@@ -159,7 +167,7 @@ def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: Wor
 
 @pytest.mark.parametrize("at", [2, 3, 7])
 def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     messages = iter(range(1, 100))
 
     def restart(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
@@ -175,14 +183,14 @@ def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int)
 
 
 def test_a_code_from_an_earlier_boot_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     monkeypatch.setattr("flask_hsmx_cluster.core.store.store.machine_boot_id", lambda: "another boot")
     with pytest.raises(PairingFailed, match="no valid pairing code"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
 def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     later = checks.time.clock_gettime(checks.time.CLOCK_BOOTTIME) + 601
     monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.boot_time_s", lambda: later)
     with pytest.raises(PairingFailed, match="no valid pairing code") as refused:
@@ -193,7 +201,7 @@ def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytes
 
 
 def test_a_used_code_is_refused_for_another_gateway(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.b.service.leave(force=True)
     world.b.store.reset_identity("another machine", {})
@@ -248,7 +256,7 @@ def _duplicate_name(world: World) -> None:
 
 
 def _block_backup_link(world: World) -> None:
-    HeardWindow.unheard = {"backup"}
+    FakeEchoWindow.unheard = {"backup"}
 
 
 FAULTS: list[tuple[str, Callable[[World], None]]] = [
@@ -268,7 +276,7 @@ FAULTS: list[tuple[str, Callable[[World], None]]] = [
 def test_each_failed_preflight_check_refuses_the_join_and_changes_nothing(
     world: World, key: str, fault: Callable[[World], None]
 ) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     fault(world)
     with pytest.raises(ChecksFailed) as failed:
@@ -279,7 +287,7 @@ def test_each_failed_preflight_check_refuses_the_join_and_changes_nothing(
 
 
 def test_a_join_is_refused_if_the_web_app_is_unreachable(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     # Block only A to B: the joiner's test packets arrive, but the inviter's do not.
     monkeypatch.setattr(checks, "reachable", lambda route, port: "refused" if route.remote.endswith(".2") else "")
@@ -295,7 +303,7 @@ def override_joiner_info(monkeypatch: pytest.MonkeyPatch, **changes: int) -> Non
 
 
 def test_a_join_is_refused_if_the_protocols_are_incompatible(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     override_joiner_info(monkeypatch, protocol=9, protocol_least=9)
     with pytest.raises(ChecksFailed) as failed:
@@ -306,7 +314,7 @@ def test_a_join_is_refused_if_the_protocols_are_incompatible(world: World, monke
 
 def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
-    code = world.a.service.create({**settings_of_one(), "notify": [target]})["code"]
+    code = world.a.service.create({**make_single_node_settings(), "notify": [target]})["code"]
     override_joiner_info(monkeypatch, protocol=5, protocol_least=1)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join_preview("10.9.0.1", code, ENDS_OF_B)
@@ -318,7 +326,7 @@ def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeyp
 def test_a_full_disk_or_a_port_in_use_refuses_the_join(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: type("Usage", (), {"free": 1_000_000})())
     with pytest.raises(ChecksFailed) as failed:
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     assert list_blocking_keys(failed.value) == {"disk_space"}
     assert world.a.store.revision_state() is None
     assert world.a.heartbeat.membership is None
@@ -329,13 +337,13 @@ def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
     with pytest.raises(RequestRefused, match="already"):
         world.b.service.join("10.9.0.1", OTHER_CODE, ENDS_OF_B)
     with pytest.raises(RequestRefused, match="already"):
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     with pytest.raises(RequestRefused, match="two gateways"):
         world.a.service.pairing_code()
 
 
 def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     with pytest.raises(ChecksFailed) as failed:
         world.b.service.join("10.9.0.1", code, {"sync": ENDS_OF_B["sync"]})
@@ -344,7 +352,7 @@ def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
 
 
 def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
@@ -354,7 +362,7 @@ def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
 
 
 def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.b.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -365,7 +373,7 @@ def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> N
 
 def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """The joiner must not announce that it has left and later restart as a member."""
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.b.heartbeat.refuse = "No such device"
     with monkeypatch.context() as disk:
 
@@ -386,7 +394,7 @@ def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, m
 def test_a_kernel_error_during_creation_leaves_no_cluster(world: World) -> None:
     world.a.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     assert world.a.store.revision_state() is None
     assert world.a.store.keys() == ()
     assert world.a.heartbeat.applied[-1] is None
@@ -418,7 +426,7 @@ class MessageDropper:
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(2, 9))
 def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: bool) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.tap = MessageDropper(at, request_lost, for_good=False)
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert world.a.store.revision_state().applied == world.b.store.revision_state().applied
@@ -431,7 +439,7 @@ def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: b
 def test_a_lost_connection_ends_with_both_joined_or_neither(
     world: World, at: int, request_lost: bool, restart: str
 ) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.tap = MessageDropper(at, request_lost, for_good=True)
     with suppress(ClusterError):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -458,7 +466,7 @@ def finish(world: World) -> str | None:
 
 
 def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.tap = MessageDropper(7, request=False, for_good=True)  # the answer to commit, and all after it
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -470,7 +478,7 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
 
 
 def test_a_join_without_a_commit_reply_can_be_cancelled(world: World) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     world.tap = MessageDropper(7, request=False, for_good=True)
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -487,11 +495,11 @@ def test_a_join_without_a_commit_reply_can_be_cancelled(world: World) -> None:
 
 def test_creating_a_cluster_with_invalid_settings_is_refused(world: World) -> None:
     for settings in (
-        settings_of_one(links=[]),
-        settings_of_one(nodes=[]),
-        settings_of_one(virtual_ips=[{"address": "10.0.0.255/24", "port": "lan0"}]),
+        make_single_node_settings(links=[]),
+        make_single_node_settings(nodes=[]),
+        make_single_node_settings(virtual_ips=[{"address": "10.0.0.255/24", "port": "lan0"}]),
         {"nodes": 7},
-        settings_of_one(links=[{"kind": "sync", "ends": 3}]),
+        make_single_node_settings(links=[{"kind": "sync", "ends": 3}]),
     ):
         with pytest.raises(ChecksFailed):
             world.a.service.create(settings)
@@ -504,7 +512,7 @@ def test_two_creations_at_once_make_one_cluster(world: World) -> None:
 
     def create() -> None:
         try:
-            world.a.service.create(settings_of_one())
+            world.a.service.create(make_single_node_settings())
             outcomes.append("created")
         except RequestRefused:
             outcomes.append("refused")

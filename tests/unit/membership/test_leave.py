@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
-from tests.unit.gateways import ENDS_OF_B, Stop, World, deliver, full_disk, hold_s
+from tests.unit.gateways import ENDS_OF_B, CrashAtMessage, World, deliver, full_disk, get_applied_hold_s
 
 
 def test_after_the_passive_gateway_leaves_the_active_one_has_a_new_key(world: World) -> None:
@@ -24,7 +24,7 @@ def test_after_the_passive_gateway_leaves_the_active_one_has_a_new_key(world: Wo
         "backup": {"port": "backup0", "address": "10.8.0.2/24"},
     }
     world.b.service.join("10.9.0.1", code, ends)
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
 
 
 def test_the_active_gateway_hands_over_before_it_leaves(world: World) -> None:
@@ -56,7 +56,7 @@ def test_a_gateway_stays_a_member_if_its_leave_cannot_be_stored(world: World, na
     other = world.gateways["B" if name == "A" else "A"]
     with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):
         gateway.service.leave()
-    assert hold_s(gateway) == hold_s(other) == 3
+    assert get_applied_hold_s(gateway) == get_applied_hold_s(other) == 3
     assert gateway.store.keys() == other.store.keys()
     assert (gateway.heartbeat.role, other.heartbeat.role) == ("passive", "active"), (
         "an active one has handed over first"
@@ -69,20 +69,20 @@ def test_a_gateway_stays_a_member_if_its_leave_cannot_be_stored(world: World, na
 def test_a_crash_during_a_leave_leaves_a_consistent_state(world: World, at: int, delivered: bool) -> None:
     """The gateway must not restart as a member, with the old key, after the peer has removed it."""
     world.b.service.peer_ports()  # the first request of an agent's run is sent twice
-    world.tap = Stop(at, delivered)
-    with pytest.raises(Stop.Died):
+    world.tap = CrashAtMessage(at, delivered)
+    with pytest.raises(CrashAtMessage.Died):
         world.b.service.leave()
     world.tap = lambda _to, _path, deliver: deliver()
     world.restart("B")
     if at == 1:
-        assert hold_s(world.b) == 3
+        assert get_applied_hold_s(world.b) == 3
         assert world.b.store.keys() == world.a.store.keys()
         return
     assert not world.b.service.settings()["formed"]
     assert not world.b.store.keys()
     code = world.a.service.pairing_code() if delivered else world.a.service.replace()
     world.b.service.join("10.9.0.1", code["code"], ENDS_OF_B)
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
 
 
 def test_requests_of_a_gateway_that_has_left_are_refused(world: World) -> None:

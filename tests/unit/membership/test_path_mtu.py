@@ -37,7 +37,7 @@ def alarms(gateway: Gateway) -> dict[str, str]:
 def measured(world: World) -> tuple[list[str], str]:
     """Run A's MTU measurement; return its alarms and its preferred link."""
     world.a.jobs()[path_mtu.JOB][1]()
-    return list(alarms(world.a)), world.a.agent.cluster.best_first(("sync", "backup"), [])[0]
+    return list(alarms(world.a)), world.a.agent.cluster.sort_links_by_health(("sync", "backup"), [])[0]
 
 
 def test_an_mtu_black_hole_raises_alarms_and_its_path_is_avoided_until_repaired(

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.settings.networks import MAX_ADVERTISED, MAX_ALIASE
 from flask_hsmx_cluster.core.settings.revisions import Offer, Revision, RevisionRefused, RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import rules
-from tests.unit.gateways import World, in_memory, port
+from tests.unit.gateways import World, make_memory_directory, port
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
 KEY = Key(1, b"k" * 32)
@@ -63,7 +63,7 @@ def test_networks_survive_a_json_round_trip() -> None:
 
 def test_settings_without_networks_keep_their_json_form() -> None:
     """The digest must equal the one that a former version computed and signed."""
-    revision = revisions.draft(None, GOOD, A, "A", "2026-01-01T00:00:00+00:00", KEY)
+    revision = revisions.draft_revision(None, GOOD, A, "A", "2026-01-01T00:00:00+00:00", KEY)
     assert revision.digest == "fcbabae5b0e58dccaa50479442c030db17df1d55d0884c772e47698b9ff46723"
 
 
@@ -274,9 +274,11 @@ def settings_with_aliases(count: int, note: str = "room 1234") -> Settings:
 def test_two_thousand_aliases_fit_into_every_message() -> None:
     settings = settings_with_aliases(MAX_ALIASES)
     assert finding_keys(settings) == {}
-    head = RevisionState(revisions.draft(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE)
-    other = revisions.draft(head, replace(settings, routes=()), B, "B", "now", KEY)
-    message = json.dumps(revisions.offer(replace(head, conflict=other)).to_dict())
+    head = RevisionState(
+        revisions.draft_revision(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE
+    )
+    other = revisions.draft_revision(head, replace(settings, routes=()), B, "B", "now", KEY)
+    message = json.dumps(revisions.build_offer(replace(head, conflict=other)).to_dict())
     assert len(message) < MAX_MESSAGE
     assert 4 * MAX_MESSAGE / 3 + 1024 < MAX_LINE
     assert Offer.from_dict(json.loads(message), [KEY]).applied == head.applied
@@ -289,13 +291,13 @@ def test_largest_allowed_settings_fit_into_a_message() -> None:
 
 @pytest.fixture
 def path() -> Iterator[Path]:
-    with in_memory() as root:
+    with make_memory_directory() as root:
         yield root / "node.sqlite"
 
 
 def test_networks_survive_a_restart(path: Path) -> None:
     store = NodeStore(path)
-    revision_state = RevisionState(revisions.draft(None, ADVERTISED, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft_revision(None, ADVERTISED, A, "A", "now", KEY))
     store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(path)
@@ -331,7 +333,7 @@ def test_networks_are_refused_until_an_older_peer_is_updated(world: World) -> No
 
 def test_older_version_cannot_adopt_settings_by_dropping_networks() -> None:
     """A former version drops the keys that it does not know, and then finds the signature invalid."""
-    message = revisions.draft(None, FULL, A, "A", "now", KEY).to_dict()
+    message = revisions.draft_revision(None, FULL, A, "A", "now", KEY).to_dict()
     for key in ("networks", "aliases", "routes"):
         del message["settings"][key]
     with pytest.raises(RevisionRefused) as refused:

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.node.api import Ping
 from flask_hsmx_cluster.core.linux.clock import Moment
+from flask_hsmx_cluster.core.node.api import Ping
 from flask_hsmx_cluster.core.rpc.envelope import SealProblem
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.core.store.store import NodeStore
@@ -18,7 +18,16 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailabl
 from flask_hsmx_cluster.interfaces.other_managers import OtherManager
 from flask_hsmx_cluster.membership import preflight
 from flask_hsmx_cluster.settings.sync import SettingsSync
-from tests.unit.gateways import FakeHeartbeat, Stop, World, deliver, full_disk, hold_s, port, settings_of_one
+from tests.unit.gateways import (
+    CrashAtMessage,
+    FakeHeartbeat,
+    World,
+    deliver,
+    full_disk,
+    get_applied_hold_s,
+    make_single_node_settings,
+    port,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +37,7 @@ pytestmark = pytest.mark.slow
 @pytest.mark.parametrize("author", ["A", "B"])
 def test_saved_settings_apply_on_both_gateways(world: World, author: str) -> None:
     assert world.edited(author, boot_hold_s=7) == {"revision": 3, "delivered": True, "unprobed": 0}
-    assert (hold_s(world.a), hold_s(world.b)) == (7, 7)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (7, 7)
     for gateway in (world.a, world.b):
         settings = gateway.service.settings()
         assert (settings["revision"], settings["author"], settings["pending"]) == (3, author, False)
@@ -88,7 +97,7 @@ def test_settings_that_do_not_fit_the_peer_are_refused_on_both(world: World) -> 
     world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "backup0"]
     with pytest.raises(ChecksFailed, match="no interface backup0"):
         world.edited("A", boot_hold_s=7)
-    assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (3, 3)
 
 
 @pytest.mark.parametrize("name", ["A", "B"])
@@ -106,7 +115,7 @@ def test_settings_rejected_by_the_kernel_are_rolled_back(world: World, name: str
         world.gateways[name].service.propose(
             {**world.a.service.settings()["settings"], "advanced": {"boot_hold_s": 7}}, 2
         )
-    assert (hold_s(world.a), hold_s(world.b)) == (3, 3)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (3, 3)
     assert world.a.store.revision_state().prepared is None
     assert world.b.store.revision_state().prepared is None
 
@@ -120,7 +129,7 @@ def test_offline_gateway_receives_changed_settings_later(world: World) -> None:
     assert "absent" in str(deliver(world.a))
     world.cut = False
     assert deliver(world.a) == "same"
-    assert (hold_s(world.a), hold_s(world.b)) == (8, 8)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (8, 8)
     assert not world.a.service.settings()["pending"]
     assert not world.b.service.settings()["pending"]
     assert deliver(world.a) == "nothing to deliver"
@@ -133,7 +142,7 @@ def test_a_returning_gateway_fetches_new_settings_automatically(world: World) ->
     world.restart("B")
     world.b.agent.get(SettingsSync).on_peer_revision(3)
     assert deliver(world.b) == "adopted"
-    assert hold_s(world.b) == 7
+    assert get_applied_hold_s(world.b) == 7
 
 
 def test_settings_invalid_on_a_returning_gateway_raise_an_alarm_on_both(world: World) -> None:
@@ -171,7 +180,7 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
     world.cut = False
     deliver(world.gateways[asker])
     deliver(world.b if asker == "A" else world.a)
-    assert (hold_s(world.a), hold_s(world.b)) == (7, 7)  # A is the active one
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (7, 7)  # A is the active one
     for gateway in (world.a, world.b):
         settings = gateway.service.settings()
         assert settings["author"] == "A"
@@ -185,7 +194,7 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
         assert "`flask cluster settings --keep mine`" in refused.value.remedy
     assert world.b.service.resolve_conflict(keep) == {"revision": 4}
     wanted = 9 if keep == "mine" else 7
-    assert (hold_s(world.a), hold_s(world.b)) == (wanted, wanted)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (wanted, wanted)
     assert not world.a.service.settings()["conflict"]
     assert not world.b.service.settings()["conflict"]
     with pytest.raises(ClusterError, match="nothing to choose"):
@@ -197,8 +206,8 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
 @pytest.mark.parametrize("author", ["A", "B"])
 @pytest.mark.slow
 def test_settings_converge_after_a_crash_at_each_message(world: World, author: str, at: int, delivered: bool) -> None:
-    world.tap = Stop(at, delivered)
-    with pytest.raises(Stop.Died):
+    world.tap = CrashAtMessage(at, delivered)
+    with pytest.raises(CrashAtMessage.Died):
         for _ in range(2):
             world.edited(author, boot_hold_s=7)
             world.edited(author, boot_hold_s=6)
@@ -207,7 +216,7 @@ def test_settings_converge_after_a_crash_at_each_message(world: World, author: s
     for gateway in (world.a, world.b, world.a, world.b):
         gateway.agent.get(SettingsSync).on_peer_revision(0)
         deliver(gateway)
-    assert hold_s(world.a) == hold_s(world.b)
+    assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b)
     for gateway in (world.a, world.b):
         assert gateway.store.revision_state().conflict is None
         assert not gateway.service.settings()["pending"]
@@ -215,7 +224,7 @@ def test_settings_converge_after_a_crash_at_each_message(world: World, author: s
     # The revision that the crashed gateway prepared has expired.
     other.agent.get(SettingsSync)._prepared_at = float("-inf")
     assert world.edited("A", boot_hold_s=11)["delivered"]
-    assert hold_s(world.b) == 11
+    assert get_applied_hold_s(world.b) == 11
 
 
 def test_gateway_with_a_full_disk_starts_after_an_interrupted_settings_change(
@@ -237,7 +246,7 @@ def test_gateway_with_a_full_disk_starts_after_an_interrupted_settings_change(
         disk.setattr(NodeStore, "save_revision_state", full)
         assert world.restart("B").heartbeat.role == "passive"
     deliver(world.a)
-    assert hold_s(world.b) == 7
+    assert get_applied_hold_s(world.b) == 7
     assert world.b.store.revision_state().prepared is None
 
 
@@ -405,7 +414,7 @@ def test_preflight_runs_on_member_and_standalone_gateways(world: World) -> None:
     world.b.service.leave()
     assert [check["key"] for check in world.b.service.preflight()["checked"]] == ["disk", "files"]
     world.b.heartbeat.own_ports[0]["carrier"] = False
-    entered = settings_of_one(
+    entered = make_single_node_settings(
         virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
         links=[{"kind": "sync", "ends": {"": {"port": "sync0", "address": "10.9.0.2/24"}}}],
     )
@@ -499,7 +508,7 @@ def test_cloned_gateway_is_excluded_with_an_alarm(world: World) -> None:
         world.a.service.peer_ports()  # the clone answers no request with its copied keys
     shown_id = clone.service.settings()["node_id"]  # the id that the page and the command line show
     clone.service.create(
-        settings_of_one(
+        make_single_node_settings(
             nodes=[{"node_id": shown_id, "name": "B"}],
             virtual_ips=[{"address": "10.0.0.150/24", "port": "lan0"}],
             links=[{"kind": "sync", "ends": {shown_id: {"port": "sync0", "address": "10.9.0.2/24"}}}],
@@ -526,7 +535,7 @@ def test_gateway_with_late_network_cards_resumes_its_membership(world: World) ->
     assert late.event_kinds().count("foreign_machine") == 1
     heartbeat.own_ports = [*heartbeat.own_ports, cards[1]]
     assert job() == "in force"
-    assert hold_s(late) == 3
+    assert get_applied_hold_s(late) == 3
     assert heartbeat.maintenance_left_s > 0
     assert late.service.status()["alarms"] == []
     assert world.a.service.peer_ports()["node_name"] == "B"
@@ -566,7 +575,7 @@ def test_other_network_managers_appear_in_preflight_alarms_and_jobs(
 ) -> None:
     other_managers = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: other_managers)
-    monkeypatch.setattr(preflight, "managers_of", lambda _settings: other_managers)
+    monkeypatch.setattr(preflight, "find_managers_for_settings", lambda _settings: other_managers)
     report = world.a.service.preflight()
     assert {"key": "managers", "text": "No other program configures the shared interfaces", "ok": True} in report[
         "checked"

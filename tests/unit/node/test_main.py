@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.main import EXIT_FAILED
 from flask_hsmx_cluster.core.agent_config import AgentConfig
-from tests.unit.gateways import in_memory
+from tests.unit.gateways import make_memory_directory
 
 #: An agent whose startup fails after its heartbeat has started.
 FAILS = """
@@ -36,7 +36,7 @@ process.main()
 )
 def test_agent_that_cannot_start_logs_the_cause_and_exits(error: str, told: str) -> None:
     """Otherwise the agent would run on without a control socket, and look healthy to the service manager."""
-    with in_memory() as root:
+    with make_memory_directory() as root:
         config = root / "config.json"
         config.write_text(AgentConfig(str(root), str(root / "agent.sock"), "5.3").to_json())
         with config.open() as file:

@@ -27,7 +27,7 @@ from flask_hsmx_cluster.core.store import records
 from flask_hsmx_cluster.core.store import store as node_store
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo, machine_id
-from tests.unit.gateways import in_memory
+from tests.unit.gateways import make_memory_directory
 
 A = "aa" * 16
 B = "bb" * 16
@@ -56,7 +56,7 @@ SETTINGS = from_dict(
 
 @pytest.fixture
 def path() -> Iterator[Path]:
-    with in_memory() as root:
+    with make_memory_directory() as root:
         yield root / "state" / "node.sqlite"
 
 
@@ -68,7 +68,7 @@ def store(path: Path) -> Iterator[NodeStore]:
 
 
 def revision_state() -> RevisionState:
-    first = revisions.draft(None, SETTINGS, A, "A", "2026-01-01T00:00:00+00:00", KEY)
+    first = revisions.draft_revision(None, SETTINGS, A, "A", "2026-01-01T00:00:00+00:00", KEY)
     return RevisionState(first, ("0" * 64, "1" * 64), peer_digest=first.digest)
 
 
@@ -94,7 +94,7 @@ def test_every_commit_is_synced(store: NodeStore) -> None:
 
 def test_settings_survive_a_restart_unchanged(store: NodeStore, path: Path) -> None:
     before = revision_state()
-    prepared = revisions.prepare(before, revisions.draft(before, SETTINGS, A, "A", "later", KEY))
+    prepared = revisions.prepare(before, revisions.draft_revision(before, SETTINGS, A, "A", "later", KEY))
     store.save_revision_state(prepared, [NEXT, KEY])
     store.close()
     again = NodeStore(path)
@@ -110,7 +110,7 @@ def test_settings_that_do_not_round_trip_are_refused(store: NodeStore) -> None:
     store.save_revision_state(before, [KEY])
     port = {"port": "lan0", "addresses": {A: ["10.0.0.1/24"]}}
     twice = from_dict({**to_dict(SETTINGS), "interfaces": [port, {**port, "addresses": {B: ["10.0.0.2/24"]}}]})
-    other = revisions.draft(before, twice, B, "B", "later", KEY)
+    other = revisions.draft_revision(before, twice, B, "B", "later", KEY)
     with pytest.raises(revisions.RevisionRefused, match="cannot be stored"):
         store.save_revision_state(replace(before, conflict=other))
     store.check_integrity()
@@ -121,8 +121,8 @@ def test_saving_again_replaces_the_revision_state(store: NodeStore) -> None:
     first = revision_state()
     store.save_revision_state(first, [KEY])
     second = revisions.apply(
-        revisions.prepare(first, revisions.draft(first, SETTINGS, B, "B", "later", KEY)),
-        revisions.draft(first, SETTINGS, B, "B", "later", KEY).digest,
+        revisions.prepare(first, revisions.draft_revision(first, SETTINGS, B, "B", "later", KEY)),
+        revisions.draft_revision(first, SETTINGS, B, "B", "later", KEY).digest,
     )
     store.save_revision_state(second)
     assert store.revision_state() == second
@@ -131,15 +131,15 @@ def test_saving_again_replaces_the_revision_state(store: NodeStore) -> None:
 
 def test_peers_applied_revision_survives_a_restart(store: NodeStore, path: Path) -> None:
     first = revision_state()
-    first = revisions.confirmed(first, first.applied.digest)
-    revision = revisions.draft(first, SETTINGS, A, "A", "later", KEY)
+    first = revisions.record_peer_revision(first, first.applied.digest)
+    revision = revisions.draft_revision(first, SETTINGS, A, "A", "later", KEY)
     second = revisions.apply(revisions.prepare(first, revision), revision.digest)
     store.save_revision_state(second, [KEY])
     store.close()
     again = NodeStore(path)
     assert again.revision_state() == second
     assert second.there == first.applied
-    done = revisions.confirmed(second, revision.digest)
+    done = revisions.record_peer_revision(second, revision.digest)
     again.save_revision_state(done)
     again.close()
     again = NodeStore(path)
@@ -153,7 +153,7 @@ def test_old_revisions_are_forgotten(store: NodeStore, monkeypatch: pytest.Monke
     present = revision_state()
     store.save_revision_state(present, [KEY])
     for number in range(8):
-        revision = revisions.draft(present, SETTINGS, A, "A", str(number), KEY)
+        revision = revisions.draft_revision(present, SETTINGS, A, "A", str(number), KEY)
         present = revisions.apply(revisions.prepare(present, revision), revision.digest)
         store.save_revision_state(present)
     assert store.revision_state() == present
@@ -496,5 +496,7 @@ def test_unwritable_directory_is_reported(path: Path) -> None:
 @pytest.mark.parametrize("recipients", [(), ("a@b",), ("a@b", "")])
 def test_list_stored_in_a_text_column_keeps_the_digest(recipients):
     target = Target(name="noc", kind="webhook", address="http://10.0.0.9/", recipients=recipients)
-    revision = revisions.draft(None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY)
+    revision = revisions.draft_revision(
+        None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY
+    )
     assert records.revision_from_row(records.revision_to_row(revision)).digest == revision.digest

@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.wiring import register_features
 from flask_hsmx_cluster.core.health.proofs import Proof
-from flask_hsmx_cluster.core.heartbeat.proofs import no_peer
+from flask_hsmx_cluster.core.heartbeat.proofs import build_no_peer_proof
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
@@ -22,7 +22,7 @@ from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
 from flask_hsmx_cluster.services.process import ServicesProcess
 
-from ..gateways import World, without_real_links
+from ..gateways import World, stub_link_checks
 
 STALE_FILES = Sentence("The other gateway has other files.")
 
@@ -65,7 +65,7 @@ def is_ready(gateway):
 
 @pytest.fixture
 def world(tmp_path, monkeypatch):
-    without_real_links(monkeypatch)
+    stub_link_checks(monkeypatch)
     monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 0.0)
     world = World(tmp_path, proofs=True)
     world.form()
@@ -202,7 +202,9 @@ def test_failover_refusal_names_only_the_dead_peer(world, monkeypatch, force):
         world.a.agent.get(RenewalManager), "check_handover", lambda: pytest.fail("it would blame the renewal")
     )
     snapshot = world.a.heartbeat.snapshot
-    world.a.heartbeat.snapshot = lambda: snapshot() | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
+    world.a.heartbeat.snapshot = lambda: (
+        snapshot() | {"pair_proofs": [build_no_peer_proof("B is unreachable.", boot_time_s())]}
+    )
     with pytest.raises(RequestRefused, match=r"^A failover would not work now\. B is unreachable\.( Nothing|$)"):
         world.a.service.failover(force=force)
 
@@ -275,7 +277,7 @@ def test_peer_that_dies_during_failover_preparation_is_not_reported_as_slow(worl
     snapshot = world.a.heartbeat.snapshot()
 
     def die():
-        dead = snapshot | {"pair_proofs": [no_peer("B is unreachable.", boot_time_s())]}
+        dead = snapshot | {"pair_proofs": [build_no_peer_proof("B is unreachable.", boot_time_s())]}
         monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: dead)
         raise RequestRefused("B confirms writes too slowly.")
 

@@ -33,7 +33,7 @@ def path(tmp_path: Path) -> Path:
     path = tmp_path / "node.sqlite"
     store = NodeStore(path)
     store.identify("machine", {"lan0": "02:00:00:00:00:01"})
-    store.save_revision_state(RevisionState(revisions.draft(None, GOOD, A, "A", "now", KEY)), [KEY])
+    store.save_revision_state(RevisionState(revisions.draft_revision(None, GOOD, A, "A", "now", KEY)), [KEY])
     store.terms.reserve(20)
     store.set_peer(PeerInfo("b" * 32, "B", "5.2", "1.0", 1, 80))
     store.remember_peer_macs({"lan0": "02:00:00:00:00:02"})

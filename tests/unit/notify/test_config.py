@@ -13,11 +13,11 @@ from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.model import from_dict, to_dict
-from flask_hsmx_cluster.core.settings.notify import Target, mail_server, syslog_server
+from flask_hsmx_cluster.core.settings.notify import Target, parse_mail_server, parse_syslog_server
 from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import differences, rules
-from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
+from flask_hsmx_cluster.settings.credentials import restore_stored_credentials, strip_passwords
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)
@@ -42,8 +42,8 @@ def test_valid_targets_are_accepted() -> None:
     assert finding_keys(MAIL, HOOK, LOG) == {}
     for address in ("unix:/dev/log", "tcp://192.0.2.7:601"):
         assert finding_keys(replace(LOG, address=address)) == {}
-    assert mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
-    assert syslog_server(LOG) == ("udp", "2001:db8::7", 514)
+    assert parse_mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
+    assert parse_syslog_server(LOG) == ("udp", "2001:db8::7", 514)
 
 
 @pytest.mark.parametrize(
@@ -126,15 +126,15 @@ def test_malformed_targets_are_refused_without_quoting_the_password(changes: dic
 
 
 def test_displayed_settings_contain_no_password() -> None:
-    masked = without_passwords(to_dict(FULL))
+    masked = strip_passwords(to_dict(FULL))
     assert SECRET not in json.dumps(masked)
     assert SECRET not in repr(FULL)
-    assert any("monitor.example.com" in text for text in differences.lines(masked).values())
+    assert any("monitor.example.com" in text for text in differences.describe_settings(masked).values())
 
 
 def test_stored_password_is_not_reused_for_another_account() -> None:
-    masked = without_passwords(to_dict(FULL))
-    assert from_dict(with_stored_credentials(masked, FULL)) == FULL
+    masked = strip_passwords(to_dict(FULL))
+    assert from_dict(restore_stored_credentials(masked, FULL)) == FULL
     for change in (
         {"address": "evil.example"},
         {"user": "x"},
@@ -143,12 +143,12 @@ def test_stored_password_is_not_reused_for_another_account() -> None:
         {"fingerprint": "00" * 32},
     ):
         moved = {**masked, "notify": [{**masked["notify"][0], **change}]}
-        assert with_stored_credentials(moved, FULL)["notify"][0]["password"] == "", change
-    assert [finding.field for finding in rules.missing(from_dict(masked))] == ["notify.0.password"]
+        assert restore_stored_credentials(moved, FULL)["notify"][0]["password"] == "", change
+    assert [finding.field for finding in rules.check_missing_passwords(from_dict(masked))] == ["notify.0.password"]
 
 
 def test_node_store_keeps_targets(tmp_path: Path) -> None:
-    revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft_revision(None, FULL, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.db")
     store.save_revision_state(revision_state, [KEY])
     store.close()

@@ -116,8 +116,10 @@ def test_normalising_a_stored_target_changes_nothing(target: Target) -> None:
 )
 def test_a_malformed_address_is_refused_unless_it_is_already_stored(changes: dict[str, Any]) -> None:
     settings = replace(GOOD, notify=(replace(MAIL, **changes),))
-    assert [finding.field for finding in notify.check_new(settings, GOOD)] == [f"notify.0.{key}" for key in changes]
-    assert notify.check(settings) + notify.check_new(settings, settings) == []
+    assert [finding.field for finding in notify.check_new_addresses(settings, GOOD)] == [
+        f"notify.0.{key}" for key in changes
+    ]
+    assert notify.check(settings) + notify.check_new_addresses(settings, settings) == []
 
 
 def save(world: World, target: Target) -> None:

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import differences, rules
-from flask_hsmx_cluster.settings.credentials import with_stored_credentials, without_passwords
+from flask_hsmx_cluster.settings.credentials import restore_stored_credentials, strip_passwords
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
@@ -92,24 +92,24 @@ def test_malformed_connections_are_refused_without_quoting_the_password(changes:
 
 
 def test_displayed_settings_contain_no_password() -> None:
-    masked = without_passwords(to_dict(FULL))
+    masked = strip_passwords(to_dict(FULL))
     assert [row["password"] for row in masked["pppoe"]] == ["", ""]
     assert SECRET not in repr(FULL)
-    assert SECRET not in repr(revisions.draft(None, FULL, A, "A", "now", KEY))
-    assert any("hotel@provider.example" in text for text in differences.lines(masked).values())
+    assert SECRET not in repr(revisions.draft_revision(None, FULL, A, "A", "now", KEY))
+    assert any("hotel@provider.example" in text for text in differences.describe_settings(masked).values())
 
 
 def test_empty_password_keeps_the_stored_password() -> None:
-    masked = without_passwords(to_dict(FULL))
-    assert from_dict(with_stored_credentials(masked, FULL)) == FULL
+    masked = strip_passwords(to_dict(FULL))
+    assert from_dict(restore_stored_credentials(masked, FULL)) == FULL
     masked["pppoe"][0]["port"] = "sync0"
-    assert with_stored_credentials(masked, FULL)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
+    assert restore_stored_credentials(masked, FULL)["pppoe"][0]["password"] == "", "it must not go elsewhere unawares"
 
 
 def test_node_store_keeps_connections_readable_only_by_its_owner(tmp_path: Path) -> None:
     path = tmp_path / "node.db"
     store = NodeStore(path)
-    revision_state = RevisionState(revisions.draft(None, FULL, A, "A", "now", KEY))
+    revision_state = RevisionState(revisions.draft_revision(None, FULL, A, "A", "now", KEY))
     store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(path)

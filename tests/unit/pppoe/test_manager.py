@@ -71,7 +71,7 @@ class FakeCluster:
             raise self.reply
         return request.read_reply(self.reply)
 
-    def report_of(self, _key: object) -> dict[str, Any]:
+    def get_participant_report(self, _key: object) -> dict[str, Any]:
         return {"connections": self.rows, "others": self.workers_sessions}
 
 

@@ -79,7 +79,7 @@ def test_real_pppd_parses_quoted_values_unchanged(text: str) -> None:
     assert PPPD
     reading = subprocess.run(
         [PPPD, "file", "/dev/stdin"],
-        input=f"user {pppd.quoted(text)}\n{pppd.quoted('zz' + text)}\n",
+        input=f"user {pppd.quote_option(text)}\n{pppd.quote_option('zz' + text)}\n",
         capture_output=True,
         text=True,
     )
@@ -126,7 +126,7 @@ def test_port_name_cannot_inject_an_option(port: str) -> None:
 
 def test_option_value_with_a_line_break_is_refused() -> None:
     with pytest.raises(ConfigError):
-        pppd.quoted("a\nb")
+        pppd.quote_option("a\nb")
 
 
 LOG = {

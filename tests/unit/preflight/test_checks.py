@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.core.node.peer import routes_between
+from flask_hsmx_cluster.core.node.peer import list_peer_routes
 from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import MAX_NETWORKS
@@ -172,7 +172,7 @@ def test_different_port_names_are_reported() -> None:
 
 
 def test_routes_to_the_peer_are_ordered_by_link_kind() -> None:
-    routes = routes_between(SETTINGS, B, A)
+    routes = list_peer_routes(SETTINGS, B, A)
     assert list(routes.items()) == [
         ("sync", PeerRoute("10.9.0.2", "10.9.0.1")),
         ("backup", PeerRoute("10.8.0.2", "10.8.0.1")),

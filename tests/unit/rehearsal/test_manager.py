@@ -27,7 +27,7 @@ OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
 
 @pytest.mark.parametrize("begun_on", "AB")
 def test_a_rehearsal_fails_over_and_back_and_both_gateways_store_the_result(stage, world, begun_on):
-    with user.acting("anna"):
+    with user.act_as("anna"):
         sheet = stage.rehearse(begun_on)
     assert (sheet["result"], sheet["by"], sheet["active"], stage.active()) == ("passed", "anna", "A", "A")
     assert [move["to"] for move in sheet["moves"]] == ["B", "A"]
@@ -257,7 +257,7 @@ def test_a_malformed_logbook_is_refused(world, message):
 
 @pytest.fixture
 def weekly(stage):
-    with user.acting("anna"):
+    with user.act_as("anna"):
         assert stage.service("B").rehearsal_allow("tuesday", "04:00", "UTC", fail_back=False)["delivered"]
     stage.now = OPEN
     return stage

@@ -10,10 +10,10 @@ from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.rehearsal.probe import find_targets
 
-from ..gateways import settings_of_one
+from ..gateways import make_single_node_settings
 
 SETTINGS = from_dict(
-    settings_of_one(
+    make_single_node_settings(
         virtual_ips=[
             {"address": "10.0.0.100/24", "port": "lan0"},
             {"address": "fd00::100/64", "port": "lan0"},

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
 from flask_hsmx_cluster.renewal.steps import Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
-from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
+from tests.unit.gateways import FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
 
 pytestmark = pytest.mark.slow
 
@@ -28,8 +28,8 @@ def certificate(number: int, days: float = 365) -> Certificate:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         for number, gateway in enumerate((world.a, world.b), 1):
             serve_certificate(gateway, certificate(number))

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse, read
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
-def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, bytes]:
+def make_expired_certificate(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, bytes]:
     """Create an expired certificate; return it, and a PEM file's content with its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "the common name")])
@@ -73,7 +73,7 @@ def run_server(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iter
 
 @pytest.fixture(scope="module")
 def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
-    made, content = make(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
+    made, content = make_expired_certificate(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
     path: Path = tmp_path_factory.mktemp("tls") / "server.pem"
     path.write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -95,7 +95,7 @@ def test_an_expired_certificate_is_still_read(tls_server: tuple[x509.Certificate
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1, ssl.TLSVersion.TLSv1_1])
 def test_a_legacy_tls_servers_certificate_is_read_without_sending_data(version: ssl.TLSVersion, tmp_path: Path) -> None:
-    made, content = make()
+    made, content = make_expired_certificate()
     (tmp_path / "server.pem").write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers("ALL:@SECLEVEL=0")
@@ -118,9 +118,9 @@ def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
 
 
 def test_the_common_name_is_used_without_alternative_names() -> None:
-    made, _ = make()
+    made, _ = make_expired_certificate()
     assert parse(made.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
-    many, _ = make(*(x509.DNSName(f"{number}.example") for number in range(50)))
+    many, _ = make_expired_certificate(*(x509.DNSName(f"{number}.example") for number in range(50)))
     assert len(parse(many.public_bytes(serialization.Encoding.DER)).names) == 20
 
 
@@ -134,7 +134,7 @@ def test_a_port_without_a_certificate_is_reported() -> None:
         by_process(f"127.0.0.1:{port}")
     with pytest.raises(CertificateUnavailable, match="refuses the connection"):
         read_certificate("127.0.0.1", port)
-    made, _ = make()
+    made, _ = make_expired_certificate()
     version_3 = b"\xa0\3\2\1\2"
     version_11 = b"\xa0\3\2\1\x0a"
     for content in (b"nonsense", made.public_bytes(serialization.Encoding.DER).replace(version_3, version_11, 1)):

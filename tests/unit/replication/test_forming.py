@@ -25,7 +25,7 @@ from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
 from flask_hsmx_cluster.replication.scope import table_schema
 from flask_hsmx_cluster.replication.scope.scope import MAX_TABLES, Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout
-from tests.unit.gateways import ENDS_OF_B, World, in_memory, settings_of_one, without_real_links
+from tests.unit.gateways import ENDS_OF_B, World, make_memory_directory, make_single_node_settings, stub_link_checks
 
 from .fakes import FakeWorker
 
@@ -78,12 +78,12 @@ def databases() -> dict[str, Database]:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> Iterator[World]:
-    without_real_links(monkeypatch)
+    stub_link_checks(monkeypatch)
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "")
     monkeypatch.setattr(
         ReplicationManager, "await_replication_start", lambda _side: []
     )  # no job runs that would copy anything
-    with in_memory() as root:
+    with make_memory_directory() as root:
         world = World(root, databases)
         for name in "AB":
             prepare(world, name)
@@ -110,7 +110,7 @@ def state_of(world: World) -> list[Any]:
 
 def findings_of_join(world: World) -> list[Finding]:
     """Attempt a join that must be refused without changes, and return its findings."""
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     before = state_of(world)
     with pytest.raises(ChecksFailed) as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -159,7 +159,7 @@ def test_join_is_refused_if_the_joiners_database_is_unresponsive(world: World, d
 def test_creation_is_refused_if_the_database_is_unresponsive(world: World, databases: dict[str, Database]) -> None:
     databases["A"].refusal = RequestRefused("PostgreSQL cannot be reached: no such file.")
     with pytest.raises(ChecksFailed, match="cannot be reached"):
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     assert world.a.store.revision_state() is None
     assert world.a.heartbeat.membership is None
 
@@ -167,7 +167,7 @@ def test_creation_is_refused_if_the_database_is_unresponsive(world: World, datab
 def test_creation_is_refused_if_the_database_is_not_prepared(world: World, databases: dict[str, Database]) -> None:
     databases["A"].findings = [Finding("database_setting", "wal_level is 'replica'.", "It must be logical.")]
     with pytest.raises(ChecksFailed) as refused:
-        world.a.service.create(settings_of_one())
+        world.a.service.create(make_single_node_settings())
     assert blocking(refused.value.findings) == {"database_setting"}
     assert world.a.store.revision_state() is None
 
@@ -186,7 +186,7 @@ def test_join_is_refused_if_the_joiners_database_has_a_blocking_finding(
 def test_join_is_refused_if_the_creators_database_has_a_new_blocking_finding(
     world: World, databases: dict[str, Database]
 ) -> None:
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     databases["A"].findings = [Finding("table_identity", "log has no key.", "Add one.")]
     before = state_of(world)
     with pytest.raises(ChecksFailed, match="A: log has no key"):
@@ -209,7 +209,7 @@ def test_gateways_from_one_image_join_with_renewed_secrets(world: World, databas
 
 def test_different_database_versions_only_warn(databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
-    (finding,) = preflight.check_both(gateway_data("B", databases), gateway_data("A", databases))
+    (finding,) = preflight.check_both_gateways(gateway_data("B", databases), gateway_data("A", databases))
     assert finding.key == "database_versions_differ"
     assert not finding.blocking
     assert "PostgreSQL 16" in finding.text
@@ -217,7 +217,7 @@ def test_different_database_versions_only_warn(databases: dict[str, Database]) -
 
 def test_cluster_forms_with_different_major_versions(world: World, databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     (warning,) = world.b.service.join("10.9.0.1", code, ENDS_OF_B)["findings"]
     assert warning["key"] == "database_versions_differ"
     assert world.b.store.revision_state() is not None
@@ -230,7 +230,7 @@ def test_refusal_names_the_blocking_finding_before_warnings(world: World, databa
         Finding("database_open", "A line needs no password.", "Demand one.", blocking=False),
         Finding("table_missing", "voucher does not exist.", "Migrate."),
     ]
-    code = world.a.service.create(settings_of_one())["code"]
+    code = world.a.service.create(make_single_node_settings())["code"]
     with pytest.raises(ChecksFailed) as refused:
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert refused.value.message == "Refused, nothing was changed: B: voucher does not exist."
@@ -251,9 +251,9 @@ def test_join_is_refused_if_the_scopes_differ(monkeypatch: pytest.MonkeyPatch, d
         )
     )
     databases["B"].scope = other.to_json()
-    without_real_links(monkeypatch)
+    stub_link_checks(monkeypatch)
     monkeypatch.setattr(preflight, "_silent", lambda route, port: "")
-    with in_memory() as root:
+    with make_memory_directory() as root:
         world = World(root, databases)
         for name in "AB":
             prepare(world, name)
@@ -306,7 +306,7 @@ def test_join_is_refused_without_enough_disk_space(world: World, databases: dict
     assert blocking(findings) == {"database_space"}
     assert "B has 2000 MB free" in findings[0].text
     databases["B"].free_bytes = None
-    assert list(preflight.check_both(gateway_data("B", databases), gateway_data("A", databases))) == []
+    assert list(preflight.check_both_gateways(gateway_data("B", databases), gateway_data("A", databases))) == []
 
 
 @pytest.mark.parametrize("blind", ["10.9.0.2", "10.9.0.1"])
@@ -348,7 +348,7 @@ def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
     world: World, databases: dict[str, Database]
 ) -> None:
     (world.root / "A" / CREDENTIALS).unlink()
-    world.a.service.create(settings_of_one())
+    world.a.service.create(make_single_node_settings())
     scheduled: list[Any] = []
     world.a.agent.get(ReplicationManager).schedule_jobs(scheduled.append)
     (jobs,) = scheduled

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication import manager
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, WARM_UP_TIMEOUT_S, ReplicationManager
-from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
+from tests.unit.gateways import FakeHeartbeat, World, make_memory_directory, port, stub_link_checks
 
 from .fakes import FakeWorker
 
@@ -151,8 +151,8 @@ def test_late_network_cards_keep_the_databases_cluster_state(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A gateway that waits for its network cards has not left, and must not need a new initial copy."""
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         replicator = FakeReplicator()
         world.form()
@@ -173,8 +173,8 @@ def test_late_network_cards_keep_the_databases_cluster_state(
 
 
 def test_leave_cleans_up_the_database_before_returning(monkeypatch: pytest.MonkeyPatch) -> None:
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         replicator = FakeReplicator()
         world.form()

@@ -7,7 +7,7 @@ import pytest
 
 from flask_hsmx_cluster.core.node.api import ListEvents
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest, handles
-from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest, arguments_of
+from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest, get_arguments
 from flask_hsmx_cluster.core.rpc.schema import Components
 from flask_hsmx_cluster.core.values import between, keeps_unknown_keys, max_length, named
 from flask_hsmx_cluster.errors import RequestRefused
@@ -73,7 +73,7 @@ def test_the_repr_of_a_request_shows_no_value():
 
 def test_the_schema_has_the_declared_bounds():
     components = Components()
-    assert components.schema_of(DimLamp.reply_type()) == {"$ref": "#/components/schemas/Lamp"}
+    assert components.build_schema(DimLamp.reply_type()) == {"$ref": "#/components/schemas/Lamp"}
     assert components.schemas["Lamp"] == {
         "type": "object",
         "properties": {
@@ -108,4 +108,4 @@ def test_each_request_has_a_handler_and_a_wire_name_of_its_own(channel):
 @pytest.mark.parametrize("channel", [ControlRequest, PeerRequest, WorkerRequest])
 def test_no_argument_shadows_an_attribute_of_the_request_class(channel):
     for declaration in list_request_classes(channel):
-        assert not arguments_of(declaration).keys() & set(dir(channel)), declaration
+        assert not get_arguments(declaration).keys() & set(dir(channel)), declaration

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.linux import nftables
-from flask_hsmx_cluster.core.linux.nftables import checked_address
+from flask_hsmx_cluster.core.linux.nftables import validate_address
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.services import conntrack
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
@@ -28,7 +28,7 @@ LINKS = [
     {"port": "sync0", "own": "10.99.0.1", "peer": "10.99.0.2"},
     {"port": "backup0.7", "own": "fd00:98::1", "peer": "fd00:98::2"},
 ]
-OWN = [checked_address(each) for each in ("10.0.0.1", "10.99.0.1", "fd00::1")]
+OWN = [validate_address(each) for each in ("10.0.0.1", "10.99.0.1", "fd00::1")]
 #: What ``conntrackd -s`` of version 1.4.7 prints.
 STATISTICS = """\
 cache internal:

@@ -11,8 +11,8 @@ import pytest
 
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.services import guest_checks, guest_monitor
-from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, guest_check_from, service_from
-from flask_hsmx_cluster.services.guest_checks import NotServed
+from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, parse_guest_check, parse_service
+from flask_hsmx_cluster.services.guest_checks import GuestProbeFailed
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.worker_api import GuestCheckTarget
 from tests.unit.services.peer_requests import deliver
@@ -146,9 +146,9 @@ def test_dhcp_probe_accepts_the_fallback_router_only_until_the_new_address_works
 ) -> None:
     def dhcp(_device: str, router: str, _limit_s: float) -> None:
         if router not in routers:
-            raise NotServed("It names another router.")
+            raise GuestProbeFailed("It names another router.")
 
-    monkeypatch.setattr(guest_checks, "dhcp", dhcp)
+    monkeypatch.setattr(guest_checks, "probe_dhcp", dhcp)
     monkeypatch.setattr(guest_checks._Prober, "_run_probe_loop", lambda *_: None)
     prober = guest_checks._Prober(
         True, {}, set(), GuestCheckTarget(GuestCheck("dhcp", "lan0"), "10.20.0.1", "lan0", "10.0.0.100")
@@ -171,8 +171,8 @@ def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
         return str(standby["problem"])
 
     monkeypatch.setattr(guest_checks, "GRACE_S", 0.0)
-    monkeypatch.setattr(guest_checks, "dhcp", lambda *_: None)
-    monkeypatch.setattr(guest_checks, "own_address_beside", lambda *_: "")
+    monkeypatch.setattr(guest_checks, "probe_dhcp", lambda *_: None)
+    monkeypatch.setattr(guest_checks, "find_own_address_in_network", lambda *_: "")
     check = {"kind": "dhcp", "port": "lo", "every_s": 0.1, "limit_s": 60, "command": ["/bin/cat", f"{tmp_path}/conf"]}
     checks = guest_checks.GuestChecks()
     checks.configure({"checks": [{"check": check, "address": "127.0.0.1", "device": "lo"}]})
@@ -251,7 +251,7 @@ def test_older_peer_causes_neither_alarm_nor_failover(pair: Pair) -> None:
 
 def test_guest_check_fails_only_after_three_consecutive_failures_and_the_grace_period() -> None:
     def failing() -> None:
-        raise NotServed("No.")
+        raise GuestProbeFailed("No.")
 
     for since, last in ((float("-inf"), "bad"), (float("inf"), "doubtful")):
         make_probe_result = guest_checks.ProbeState(since=since)
@@ -279,7 +279,7 @@ def test_guest_check_fails_only_after_three_consecutive_failures_and_the_grace_p
 )
 def test_invalid_guest_check_is_refused_with_the_field_name(declaration: dict[str, Any], expected: str) -> None:
     with pytest.raises(ConfigError, match=expected):
-        guest_check_from({"port": "lan0", **declaration})
+        parse_guest_check({"port": "lan0", **declaration})
 
 
 def test_refresh_is_retried_until_it_succeeds_and_its_state_is_never_removed(tmp_path: Path) -> None:
@@ -294,7 +294,7 @@ def test_refresh_is_retried_until_it_succeeds_and_its_state_is_never_removed(tmp
         "limit_s": 60,
     }
     with pytest.raises(ConfigError, match="both"):
-        service_from(declaration)
+        parse_service(declaration)
     services.configure({"owner": str(tmp_path), "services": [{**declaration, "runs_on": "both"}]})
     services.before_active()
     assert "could not be refreshed" in services.status()["alarms"][0]["text"]

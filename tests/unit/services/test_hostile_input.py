@@ -22,7 +22,7 @@ from flask_hsmx_cluster.errors import ClusterError, ConfigError
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.pppoe.pppd import Pppd
 from flask_hsmx_cluster.services import conntrack, hooks, managed_services, subprocesses
-from flask_hsmx_cluster.services.config import service_from
+from flask_hsmx_cluster.services.config import parse_service
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
 from flask_hsmx_cluster.services.interface import Transition
@@ -53,13 +53,13 @@ def test_captured_output_is_limited_in_size(tmp_path: Path) -> None:
     assert program._output is not None
     assert os.fstat(program._output.fileno()).st_size == subprocesses.MAX_OUTPUT
     with pytest.raises(CommandFailed, match="did not finish within"):
-        program.succeed(0)
+        program.wait_for_success(0)
 
 
 def test_error_quotes_only_a_short_line_of_large_output() -> None:
     for printed in ("yes 'no good' | head -c 3000000", "head -c 3000000 /dev/zero", "printf 'x%.0s' $(seq 9000)"):
         with pytest.raises(CommandFailed) as caught:
-            Program(["/bin/sh", "-c", f"{printed} 2>/dev/null; exit 3"], "").succeed(60)
+            Program(["/bin/sh", "-c", f"{printed} 2>/dev/null; exit 3"], "").wait_for_success(60)
         assert "failed with status 3" in caught.value.message
         assert len(caught.value.message) < 300
 
@@ -67,7 +67,7 @@ def test_error_quotes_only_a_short_line_of_large_output() -> None:
 @pytest.mark.parametrize("part", ["\ud800", "a\0b"])
 def test_invalid_argument_text_is_refused_or_fails_with_a_message(part: str) -> None:
     with pytest.raises(ConfigError, match="list of strings"):
-        service_from({"name": "x", "run": ["/bin/echo", part]})
+        parse_service({"name": "x", "run": ["/bin/echo", part]})
     with pytest.raises(CommandFailed, match="cannot be started"):
         Program(["/bin/echo", part], "")
     with pytest.raises(CommandFailed, match="cannot be started"):
@@ -78,10 +78,10 @@ def test_invalid_argument_text_is_refused_or_fails_with_a_message(part: str) -> 
 def test_unit_that_is_not_a_string_is_refused(unit: Any) -> None:
     if unit:
         with pytest.raises(ConfigError, match="unit must be a string"):
-            service_from({"name": "x", "unit": unit})
+            parse_service({"name": "x", "unit": unit})
     else:
         with pytest.raises(ConfigError):
-            service_from({"name": "x", "unit": unit})
+            parse_service({"name": "x", "unit": unit})
 
 
 @pytest.mark.parametrize("key", ["SERVICES", "HOOKS", "CONNTRACK", "PASSIVE_INTERNET", "PPPD", "OWN_ADDRESSES"])

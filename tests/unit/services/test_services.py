@@ -19,7 +19,7 @@ from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTI
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
 from flask_hsmx_cluster.services import hooks as services_hooks
-from flask_hsmx_cluster.services.config import ServicesConfig, hook_from, service_from
+from flask_hsmx_cluster.services.config import ServicesConfig, parse_hook, parse_service
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
 from flask_hsmx_cluster.services.interface import Transition
@@ -77,24 +77,24 @@ def find_top_level_processes(mark: str) -> list[int]:
 )
 def test_invalid_service_is_refused_with_a_reason(declared: Any, text: str) -> None:
     with pytest.raises(ConfigError, match=text) as caught:
-        service_from(declared)
+        parse_service(declared)
     assert caught.value.remedy
 
 
 def test_hooks_declared_in_the_configuration_are_parsed_as_commands() -> None:
-    assert hook_from({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
+    assert parse_hook({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
     for declared in (
         {"name": "x", "step": "after_active"},
         {"name": "x", "step": "after_active", "number": 0},
         {"name": "x", "step": "later", "command": SLEEP},
     ):
         with pytest.raises(ConfigError):
-            hook_from(declared)
+            parse_hook(declared)
 
 
 def test_services_config_survives_a_json_round_trip() -> None:
-    hook = hook_from({"name": "y", "step": "after_active", "command": SLEEP})
-    declared = ServicesConfig((service_from({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
+    hook = parse_hook({"name": "y", "step": "after_active", "command": SLEEP})
+    declared = ServicesConfig((parse_service({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
     assert ServicesConfig.from_json(declared.to_json()) == declared
     with pytest.raises(ConfigError, match="twice"):
         ServicesConfig((declared.services[0], declared.services[0]))
@@ -110,17 +110,17 @@ def test_program_that_times_out_is_killed_with_its_children(tmp_path: Path) -> N
     program = Program(["/bin/sh", "-c", "sleep 3600 & wait"], str(tmp_path))
     assert within(10, lambda: len(find_marked_processes(str(tmp_path))) == 2)
     with pytest.raises(CommandFailed, match="did not finish within"):
-        program.succeed(0)
+        program.wait_for_success(0)
     assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
 def test_failed_program_reports_its_cause() -> None:
     with pytest.raises(CommandFailed, match="failed with status 3: no lease file"):
-        Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").succeed(10)
+        Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").wait_for_success(10)
 
 
 def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path) -> None:
-    Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).succeed(10)
+    Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).wait_for_success(10)
     assert within(
         10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in find_marked_processes(str(tmp_path))] == ["sleep\n"]
     )

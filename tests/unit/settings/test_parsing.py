@@ -234,7 +234,7 @@ def test_form_fields_parse_addresses_without_dropping_input() -> None:
         ("10.0.0.7" + " " * 120 + "x", "longer than"),
     ):
         with pytest.raises(ValueError, match=cause):
-            fields.reference(text)
+            fields.parse_reference(text)
 
 
 def test_only_the_named_entries_are_removed() -> None:
@@ -258,8 +258,8 @@ def test_durations_are_parsed_with_units() -> None:
         parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
     } == {200}
     assert parsing.parse_time("1h 30min", "min") == 90
-    assert parsing.stale_wait("5 min") == 300
-    assert parsing.stale_wait("Never") is None
+    assert parsing.parse_stale_wait("5 min") == 300
+    assert parsing.parse_stale_wait("Never") is None
     for text, unit, cause in (
         ("2500ms", "s", "2 or 3"),
         ("1,000", "ms", "thousands"),

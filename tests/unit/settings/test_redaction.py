@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
-from flask_hsmx_cluster.core.redaction import redacted, redacted_output, without_row_values
+from flask_hsmx_cluster.core.redaction import redact, redact_output, remove_row_values
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.replication.postgres.connections import describe_apply_error
@@ -46,7 +46,7 @@ def test_row_data_is_redacted_from_database_errors(message: str, tmp_path: Path)
     store.store_event("test", "info", message, [message])
     [event] = store.events()
     store.close()
-    for text in (describe_apply_error(message, "t"), redacted(message, ()), event["text"], *event["evidence"]):
+    for text in (describe_apply_error(message, "t"), redact(message, ()), event["text"], *event["evidence"]):
         assert text.startswith("refused")
         assert SECRET not in text
     assert SECRET.encode() not in (tmp_path / "node.sqlite").read_bytes()
@@ -54,8 +54,8 @@ def test_row_data_is_redacted_from_database_errors(message: str, tmp_path: Path)
 
 def test_a_sentence_without_secrets_stays_translatable() -> None:
     sentence = Sentence("it returned False")
-    assert without_row_values(sentence) is sentence
-    assert redacted_output(sentence) is sentence
+    assert remove_row_values(sentence) is sentence
+    assert redact_output(sentence) is sentence
 
 
 @pytest.mark.parametrize(
@@ -81,14 +81,14 @@ def test_secrets_are_redacted_from_failed_command_errors(
     monkeypatch.setenv("PGPASSWORD", SECRET[::-1])
     (tmp_path / "output").write_text(printed)
     with pytest.raises(CommandFailed, match="failed with status 3: refused") as caught:
-        Program(["/bin/sh", "-c", 'cat "$0"; exit 3', str(tmp_path / "output"), *arguments], "").succeed(60)
+        Program(["/bin/sh", "-c", 'cat "$0"; exit 3', str(tmp_path / "output"), *arguments], "").wait_for_success(60)
     assert SECRET not in caught.value.message
     assert SECRET[::-1] not in caught.value.message
 
 
 def test_truncated_output_line_is_not_quoted() -> None:
     with pytest.raises(CommandFailed, match=r"failed with status 3\.$"):
-        Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").succeed(60)
+        Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").wait_for_success(60)
 
 
 def test_no_file_contains_the_cluster_key_after_leaving(tmp_path: Path) -> None:

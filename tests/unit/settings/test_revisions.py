@@ -24,7 +24,9 @@ def draft_edit(
     revision_state: RevisionState | None, author: str, hold_s: int, overrules: Revision | None = None
 ) -> Revision:
     changed = replace(PLAIN, advanced=Advanced(boot_hold_s=hold_s))
-    return revisions.draft(revision_state, changed, author, author[:1], "2026-01-01T00:00:00+00:00", KEY, overrules)
+    return revisions.draft_revision(
+        revision_state, changed, author, author[:1], "2026-01-01T00:00:00+00:00", KEY, overrules
+    )
 
 
 FIRST = draft_edit(None, A, 1)
@@ -45,7 +47,7 @@ def test_prepare_then_apply_is_idempotent() -> None:
     assert revisions.apply(applied, revision.digest) == applied
     assert revisions.prepare(applied, revision) == applied
     assert applied.pending
-    assert not revisions.confirmed(applied, revision.digest).pending
+    assert not revisions.record_peer_revision(applied, revision.digest).pending
 
 
 def test_unprepared_revision_is_not_applied() -> None:
@@ -74,11 +76,11 @@ def test_absent_gateway_adopts_the_latest_revision() -> None:
     revision_state = BASE
     for hold_s in range(2, 20):
         revision_state = apply_alone(revision_state, draft_edit(revision_state, A, hold_s))
-    late, verdict = revisions.merge(BASE, revisions.offer(revision_state), leading=False)
+    late, verdict = revisions.merge(BASE, revisions.build_offer(revision_state), leading=False)
     assert verdict is OfferVerdict.ADOPTED
     assert late.applied == revision_state.applied
     assert late.conflict is None
-    _, verdict = revisions.merge(revision_state, revisions.offer(BASE), leading=True)
+    _, verdict = revisions.merge(revision_state, revisions.build_offer(BASE), leading=True)
     assert verdict is OfferVerdict.AHEAD
 
 
@@ -86,8 +88,8 @@ def test_absent_gateway_adopts_the_latest_revision() -> None:
 def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_leads: bool) -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    merged_a, _ = revisions.merge(a, revisions.offer(b), leading=a_leads)
-    merged_b, _ = revisions.merge(b, revisions.offer(a), leading=not a_leads)
+    merged_a, _ = revisions.merge(a, revisions.build_offer(b), leading=a_leads)
+    merged_b, _ = revisions.merge(b, revisions.build_offer(a), leading=not a_leads)
     winner, loser = (a, b) if a_leads else (b, a)
     for revision_state in (merged_a, merged_b):
         assert revision_state.applied == winner.applied
@@ -95,7 +97,7 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
         with pytest.raises(RevisionRefused):
             revisions.prepare(revision_state, draft_edit(revision_state, A, 4))
     # The result does not change when the roles are swapped.
-    later, verdict = revisions.merge(merged_a, revisions.offer(merged_b), leading=not a_leads)
+    later, verdict = revisions.merge(merged_a, revisions.build_offer(merged_b), leading=not a_leads)
     assert verdict is OfferVerdict.SAME
     assert (later.applied, later.conflict) == (merged_a.applied, merged_a.conflict)
 
@@ -104,14 +106,14 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
 def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    b, _ = revisions.merge(b, revisions.offer(a), leading=False)
-    a, _ = revisions.merge(a, revisions.offer(b), leading=True)
+    b, _ = revisions.merge(b, revisions.build_offer(a), leading=False)
+    a, _ = revisions.merge(a, revisions.build_offer(b), leading=True)
     chosen = revisions.choose_conflict_settings(b, keep, B)
     assert chosen.advanced.boot_hold_s == (3 if keep == "mine" else 2)
-    end = revisions.draft(b, chosen, B, "B", "", KEY, overrules=b.conflict)
+    end = revisions.draft_revision(b, chosen, B, "B", "", KEY, overrules=b.conflict)
     for revision_state in (a, b):
         assert apply_alone(revision_state, end).conflict is None
-    delivered, verdict = revisions.merge(a, revisions.offer(apply_alone(b, end)), leading=True)
+    delivered, verdict = revisions.merge(a, revisions.build_offer(apply_alone(b, end)), leading=True)
     assert verdict is OfferVerdict.ADOPTED
     assert delivered.conflict is None
     assert delivered.applied == end
@@ -120,7 +122,7 @@ def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
 def test_conflict_with_unclear_roles_leaves_each_revision_in_force() -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    merged, verdict = revisions.merge(a, revisions.offer(b), leading=None)
+    merged, verdict = revisions.merge(a, revisions.build_offer(b), leading=None)
     assert verdict is OfferVerdict.KEPT
     assert merged.applied == a.applied
     assert merged.conflict == b.applied
@@ -130,14 +132,14 @@ def test_conflict_shows_the_peers_latest_edit() -> None:
     """The passive gateway is edited again after the active gateway has learned of its first edit."""
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    a, _ = revisions.merge(a, revisions.offer(b), leading=True)
+    a, _ = revisions.merge(a, revisions.build_offer(b), leading=True)
     b = apply_alone(b, draft_edit(b, B, 4))
     latest = b.applied
-    b, _ = revisions.merge(b, revisions.offer(a), leading=False)
-    a, verdict = revisions.merge(a, revisions.offer(b), leading=True)
+    b, _ = revisions.merge(b, revisions.build_offer(a), leading=False)
+    a, verdict = revisions.merge(a, revisions.build_offer(b), leading=True)
     assert verdict is OfferVerdict.SAME
     assert a.conflict == b.conflict == latest
-    b, verdict = revisions.merge(b, revisions.offer(a), leading=False)
+    b, verdict = revisions.merge(b, revisions.build_offer(a), leading=False)
     assert verdict is OfferVerdict.SAME
     assert b.conflict == latest
 
@@ -164,13 +166,15 @@ def test_revision_number_too_large_for_a_heartbeat_is_refused() -> None:
 
 def test_revision_survives_a_json_round_trip() -> None:
     revision_state = apply_alone(BASE, draft_edit(BASE, A, 2))
-    assert Offer.from_dict(revisions.offer(revision_state).to_dict(), [KEY]) == revisions.offer(revision_state)
+    assert Offer.from_dict(revisions.build_offer(revision_state).to_dict(), [KEY]) == revisions.build_offer(
+        revision_state
+    )
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
 
 @given(st.recursive(st.none() | st.integers() | st.text(max_size=5), lambda inner: st.lists(inner) | inner))
 def test_malformed_revision_offers_raise_typed_errors(junk: Any) -> None:
-    good = revisions.offer(BASE).to_dict()
+    good = revisions.build_offer(BASE).to_dict()
     for data in (junk, {**good, "applied": junk}, {**good, "lineage": [junk]}):
         with pytest.raises(RevisionRefused):
             Offer.from_dict(data, [KEY])
@@ -217,7 +221,9 @@ class Pair:
         if author.revision_state.conflict is None:
             return
         chosen = revisions.choose_conflict_settings(author.revision_state, keep, author.name)
-        end = revisions.draft(author.revision_state, chosen, author.name, "", "", KEY, author.revision_state.conflict)
+        end = revisions.draft_revision(
+            author.revision_state, chosen, author.name, "", "", KEY, author.revision_state.conflict
+        )
         self._change(author, other, end, reached, stop_after)
 
     def _change(self, author: Gateway, other: Gateway, revision: Revision, reached: bool, stop_after: int) -> None:
@@ -237,21 +243,21 @@ class Pair:
         author.edited.append(revision)
         if stop_after == 2 or not reached:
             return
-        other.revision_state = revisions.confirmed(
+        other.revision_state = revisions.record_peer_revision(
             revisions.apply(other.revision_state, revision.digest), revision.digest
         )
         if stop_after == 3:
             return
-        author.revision_state = revisions.confirmed(author.revision_state, revision.digest)
+        author.revision_state = revisions.record_peer_revision(author.revision_state, revision.digest)
 
     def crash(self, gateway: Gateway) -> None:
         gateway.revision_state = revisions.drop_prepared(gateway.revision_state)
 
     def sync(self, asker: Gateway, other: Gateway, a_leads: bool | None, answered: bool) -> None:
-        offered = revisions.offer(asker.revision_state)
+        offered = revisions.build_offer(asker.revision_state)
         other.revision_state, _ = revisions.merge(other.revision_state, offered, self._leads(other, a_leads))
         if answered:
-            answer = revisions.offer(other.revision_state)
+            answer = revisions.build_offer(other.revision_state)
             asker.revision_state, _ = revisions.merge(asker.revision_state, answer, self._leads(asker, a_leads))
 
     def _leads(self, gateway: Gateway, a_leads: bool | None) -> bool | None:

@@ -120,13 +120,13 @@ def test_invalid_host_addresses_are_refused(text: str) -> None:
     ],
 )
 def test_point_to_point_and_host_prefixes_are_accepted(text: str) -> None:
-    assert addressing.address_fault(ip_interface(text)) == ""
+    assert addressing.find_address_fault(ip_interface(text)) == ""
 
 
 @given(st.ip_addresses(), st.integers(0, 128))
 def test_address_validation_never_raises(address: object, length: int) -> None:
     interface = ip_interface(f"{address}/{min(length, 32) if ':' not in str(address) else length}")
-    assert isinstance(addressing.address_fault(interface), str)
+    assert isinstance(addressing.find_address_fault(interface), str)
     rules.check(build_virtual_ip(str(interface)), PORTS)
 
 

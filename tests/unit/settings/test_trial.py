@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.settings.peer_api import SyncTrial
 from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.settings import trial
+from flask_hsmx_cluster.settings.peer_api import SyncTrial
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from flask_hsmx_cluster.settings.trial import Trials
-from tests.unit.gateways import Gateway, Stop, World, deliver, full_disk, hold_s
+from tests.unit.gateways import CrashAtMessage, Gateway, World, deliver, full_disk, get_applied_hold_s
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,7 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Wait:
 def save(gateway: Gateway, boot_hold_s: int = NEW, **options: Any) -> dict[str, Any]:
     current = gateway.service.settings()
     current["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
-    with user.acting("anna"):
+    with user.act_as("anna"):
         return gateway.service.propose(current["settings"], current["revision"], **options)
 
 
@@ -59,7 +59,7 @@ def both_have_boot_hold(world: World, boot_hold_s: int) -> bool:
     assert a.applied == b.applied
     assert not a.conflict
     assert not b.conflict
-    return hold_s(world.a) == hold_s(world.b) == boot_hold_s
+    return get_applied_hold_s(world.a) == get_applied_hold_s(world.b) == boot_hold_s
 
 
 @pytest.mark.parametrize("saver", "AB")
@@ -70,10 +70,10 @@ def test_unconfirmed_settings_are_reverted_on_both_gateways(world: World, wait: 
     assert waiting(world.a) == waiting(world.b)
     wait(59)
     run_trial_job(world.a, world.b)
-    assert hold_s(world.a) == hold_s(world.b) == NEW
+    assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b) == NEW
     wait(1)
     run_trial_job(world.a, world.b)
-    assert hold_s(world.a) == hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b) == FORMER
     for gateway in (world.a, world.b):
         assert gateway.event_kinds().count("settings_reverted") == 1
         assert waiting(gateway) is None
@@ -88,7 +88,7 @@ def test_unconfirmed_settings_are_reverted_on_both_gateways(world: World, wait: 
 @pytest.mark.parametrize("where", "AB")
 def test_settings_can_be_confirmed_on_either_gateway(world: World, wait: Wait, where: str) -> None:
     number = save(world.a, confirm_within_s=60)["revision"]
-    with user.acting("bert"):
+    with user.act_as("bert"):
         for _ in range(2):
             assert world.gateways[where].service.confirm_settings(number) == {"revision": number, "delivered": True}
     wait(100)
@@ -105,7 +105,7 @@ def test_confirmation_deadline_survives_a_restart_of_both_agents(world: World, w
     assert waiting(world.a)["left_s"] == waiting(world.b)["left_s"] == 20
     wait(25)
     run_trial_job(world.b)
-    assert hold_s(world.a) == hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b) == FORMER
 
 
 def test_passive_gateway_reverts_settings_after_booting_with_its_clock_set_back(
@@ -116,7 +116,7 @@ def test_passive_gateway_reverts_settings_after_booting_with_its_clock_set_back(
     monkeypatch.setattr(clock, "datetime", earlier)
     monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
     run_trial_job(world.restart("B"))
-    assert hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.b) == FORMER
     assert world.b.agent.get(Trials).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
@@ -141,7 +141,7 @@ def test_partitioned_gateways_revert_independently_without_a_conflict(world: Wor
     world.cut = True
     wait(65)
     run_trial_job(world.b)
-    assert (hold_s(world.a), hold_s(world.b)) == (NEW, FORMER)
+    assert (get_applied_hold_s(world.a), get_applied_hold_s(world.b)) == (NEW, FORMER)
     run_trial_job(world.a)
     world.cut = False
     assert both_have_boot_hold(world, FORMER)
@@ -154,7 +154,7 @@ def test_restarted_gateway_asks_its_peer_before_reverting(world: World, wait: Wa
     assert not (save(world.b, 10) if later_change else world.b.service.confirm_settings())["delivered"]
     wait(600)
     run_trial_job(world.restart("A"))
-    assert hold_s(world.a) == NEW
+    assert get_applied_hold_s(world.a) == NEW
     world.cut = False
     run_trial_job(world.a)
     assert waiting(world.a) is None
@@ -170,23 +170,23 @@ def test_passive_gateway_delays_rollback_while_the_active_peer_only_sends_heartb
     world.cut = True
     wait(100)
     run_trial_job(world.b)
-    assert hold_s(world.b) == NEW
+    assert get_applied_hold_s(world.b) == NEW
     peer["revision"] += 1
     run_trial_job(world.b)
-    assert hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.b) == FORMER
 
 
 @pytest.mark.parametrize("message", range(1, 6))
 def test_trial_survives_a_crash_of_the_saving_agent_at_any_step(world: World, wait: Wait, message: int) -> None:
     tap = world.tap
-    world.tap = Stop(message, delivered=True)
-    with pytest.raises(Stop.Died):
+    world.tap = CrashAtMessage(message, delivered=True)
+    with pytest.raises(CrashAtMessage.Died):
         save(world.a, confirm_within_s=60)
     world.tap = tap
     world.cut = True
     wait(100)
     run_trial_job(world.b)
-    assert hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.b) == FORMER
     world.cut = False
     run_trial_job(world.restart("A"))
     assert both_have_boot_hold(world, FORMER)
@@ -208,7 +208,7 @@ def test_peer_without_trial_support_gets_the_rollback_as_a_revision(world: World
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
     run_trial_job(world.a)
-    assert hold_s(world.a) == hold_s(world.b) == FORMER
+    assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b) == FORMER
 
 
 @pytest.mark.parametrize("boot_hold_s", [NEW, 10])
@@ -274,7 +274,7 @@ def test_revert_restores_the_former_settings_at_once(world: World) -> None:
 
 @pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
 def test_malformed_trial_message_from_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
-    with pytest.raises(ClusterError, match="cannot be read|needs the argument|is not acceptable"):
+    with pytest.raises(ClusterError, match=r"cannot be read|needs the argument|is not acceptable"):
         world.a.agent.rpc.send(SyncTrial(**junk))
 
 

@@ -18,7 +18,7 @@ def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
 
 
 def test_revision_and_its_events_record_the_user(world: World) -> None:
-    with user.acting("Zoë <b>"):
+    with user.act_as("Zoë <b>"):
         world.edited("B", boot_hold_s=9)
     for gateway in (world.restart("A"), world.b):
         assert gateway.store.events()[0]["user"] == gateway.service.settings()["user"] == "Zoë <b>"
@@ -28,7 +28,7 @@ def test_revision_and_its_events_record_the_user(world: World) -> None:
 
 @pytest.mark.parametrize("requester", "AB")
 def test_failover_events_record_the_user_once(world: World, requester: str) -> None:
-    with user.acting("anna"):
+    with user.act_as("anna"):
         world.gateways[requester].service.failover()
     assert (
         store_event_and_read_user(world.a, "passive", REQUESTED)
@@ -39,7 +39,7 @@ def test_failover_events_record_the_user_once(world: World, requester: str) -> N
 
 
 def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> None:
-    with user.acting("anna"):
+    with user.act_as("anna"):
         world.a.service.maintenance(True)
     assert store_event_and_read_user(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
     assert store_event_and_read_user(world.a, "maintenance", "Maintenance has begun") == "anna"
@@ -56,4 +56,4 @@ def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> No
     ],
 )
 def test_user_name_is_cleaned_to_one_bounded_line(given: object, kept: str) -> None:
-    assert user.cleaned(given) == kept
+    assert user.sanitise_name(given) == kept

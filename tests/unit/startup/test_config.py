@@ -12,7 +12,7 @@ import pytest
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import unit
 from flask_hsmx_cluster.installation.host_app import find_state_dir
-from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, read_saved, take_next
+from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, read_saved_config, take_next_config
 
 STRANGER = 54321
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -27,7 +27,7 @@ def saved(tmp_path: Path) -> AppConfig:
 
 
 def test_saved_configuration_is_complete_and_private(saved: AppConfig, tmp_path: Path) -> None:
-    assert read_saved(tmp_path) == saved
+    assert read_saved_config(tmp_path) == saved
     assert stat.S_IMODE((tmp_path / LAST_GOOD).stat().st_mode) == 0o600
     assert "secret" not in repr(saved)
 
@@ -44,8 +44,8 @@ def test_file_writable_by_others_is_ignored(
     tmp_path: Path, name: str, mode: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / name).chmod(mode)
-    assert read_saved(tmp_path) is None
-    assert read_saved(tmp_path, to_run=False) is None
+    assert read_saved_config(tmp_path) is None
+    assert read_saved_config(tmp_path, to_run=False) is None
     assert "another user could have written it" in caplog.text
 
 
@@ -55,34 +55,34 @@ def test_file_writable_by_others_is_ignored(
 def test_root_agent_ignores_a_config_owned_by_another_user(tmp_path: Path, names: list[str]) -> None:
     for name in names:
         os.chown(tmp_path / name, STRANGER, -1)
-    assert read_saved(tmp_path) is None
+    assert read_saved_config(tmp_path) is None
 
 
 @as_root
 def test_root_command_reads_only_a_file_owned_by_the_directory_owner(saved: AppConfig, tmp_path: Path) -> None:
     os.chown(tmp_path / LAST_GOOD, STRANGER, -1)
-    assert read_saved(tmp_path, to_run=False) is None
+    assert read_saved_config(tmp_path, to_run=False) is None
     os.chown(tmp_path, STRANGER, -1)
-    assert read_saved(tmp_path, to_run=False) == saved
+    assert read_saved_config(tmp_path, to_run=False) == saved
 
 
 @pytest.mark.usefixtures("saved")
 def test_a_link_a_pipe_and_a_copy_from_another_directory_are_ignored(tmp_path: Path) -> None:
     (tmp_path / NEXT).symlink_to(LAST_GOOD)
-    assert read_saved(tmp_path, NEXT) is None
+    assert read_saved_config(tmp_path, NEXT) is None
     os.mkfifo(tmp_path / "pipe", 0o600)
-    assert read_saved(tmp_path, "pipe") is None
+    assert read_saved_config(tmp_path, "pipe") is None
     (tmp_path / "copy").mkdir(0o700)
     shutil.copy(tmp_path / LAST_GOOD, tmp_path / "copy")
-    assert read_saved(tmp_path / "copy") is None
+    assert read_saved_config(tmp_path / "copy") is None
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff\0", b"[]", b'{"agent": {}}', b"[" * 100_000], ids=range(5))
 def test_a_damaged_file_is_ignored_and_replaced(saved: AppConfig, tmp_path: Path, content: bytes) -> None:
     (tmp_path / LAST_GOOD).write_bytes(content)
-    assert read_saved(tmp_path) is None
+    assert read_saved_config(tmp_path) is None
     saved.save(LAST_GOOD)
-    assert read_saved(tmp_path) == saved
+    assert read_saved_config(tmp_path) == saved
 
 
 def test_a_failed_write_is_only_logged(saved: AppConfig, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -93,8 +93,8 @@ def test_a_failed_write_is_only_logged(saved: AppConfig, tmp_path: Path, caplog:
 
 def test_next_configuration_is_used_for_one_start_only(saved: AppConfig, tmp_path: Path) -> None:
     saved.save(NEXT)
-    assert take_next(tmp_path) == saved
-    assert take_next(tmp_path) is None
+    assert take_next_config(tmp_path) == saved
+    assert take_next_config(tmp_path) is None
 
 
 @pytest.mark.parametrize("state_dir", ["/var/lib/hsmx-cluster", "/var/lib/other", "/data/state", '/data/a "b" 100%'])

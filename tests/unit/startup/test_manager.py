@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.startup.config import AppConfig, take_next
+from flask_hsmx_cluster.startup.config import AppConfig, take_next_config
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
 
@@ -101,7 +101,7 @@ def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: FakeAgent) -
     agent.manager.stop()
     assert not agent.alarms()
     assert agent.restarts == 0
-    assert take_next(agent.directory) is None
+    assert take_next_config(agent.directory) is None
 
 
 def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: FakeAgent) -> None:
@@ -127,7 +127,7 @@ def test_changed_configuration_is_passed_to_the_next_agent(
     agent.manager.advance()
     agent.manager.stop()
     assert agent.restarts == 1
-    assert take_next(agent.directory) == agent.changed
+    assert take_next_config(agent.directory) == agent.changed
     assert started == ([] if systemd else [sys.executable])
 
 

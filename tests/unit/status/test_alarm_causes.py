@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from flask_hsmx_cluster.core.health.alarms import OUTLIVE_DELAY_S, CauseFilter
+from flask_hsmx_cluster.core.health.alarms import OUTLIVE_DELAY_S, RootCauseFilter
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.node import peer_maintenance
 from flask_hsmx_cluster.core.node import status as agent_status
@@ -125,20 +125,22 @@ def selected(cause_filter, now, *alarms):
 
 
 def test_a_dependent_alarm_is_notified_only_if_it_outlives_its_cause():
-    cause_filter = CauseFilter()
+    cause_filter = RootCauseFilter()
     assert selected(cause_filter, 0, alarm("peer"), alarm("degraded", cause="peer")) == ["peer"]
     assert selected(cause_filter, OUTLIVE_DELAY_S - 1, alarm("degraded")) == []
     assert selected(cause_filter, OUTLIVE_DELAY_S, alarm("degraded")) == ["degraded"]
 
 
 def test_a_notified_alarm_is_not_cleared_when_it_is_grouped_under_a_cause():
-    cause_filter = CauseFilter()
+    cause_filter = RootCauseFilter()
     assert selected(cause_filter, 0, alarm("degraded")) == ["degraded"]
     assert selected(cause_filter, 1, alarm("peer"), alarm("degraded", cause="peer")) == ["peer", "degraded"]
 
 
 def test_planned_maintenance_sends_no_notification():
-    assert not selected(CauseFilter(), 0, alarm("maintenance"), alarm("restart"), alarm("peer", cause="maintenance"))
+    assert not selected(
+        RootCauseFilter(), 0, alarm("maintenance"), alarm("restart"), alarm("peer", cause="maintenance")
+    )
 
 
 def silent_peer(world, monkeypatch):
