@@ -16,20 +16,21 @@ from .takeover import YIELD_TIMEOUT_S
 if TYPE_CHECKING:
     from .core import Core
 
-#: Offers and grants are repeated this often, s, for a lossy cable.
+#: Handover offers and grants are repeated at this interval in seconds, in case a message is lost.
 HANDOVER_REPEAT_INTERVAL_S = 0.02
-#: Timeout of a handover, s.
+#: Timeout of a handover, in seconds.
 HANDOVER_TIMEOUT_S = 0.5
-#: Minimum interval between events about a failed health failover, s.
+#: Minimum interval between events about a failed health failover, in seconds.
 FAILURE_LOG_INTERVAL_S = 60.0
-#: A difference in reaching the reference addresses must last this long, s. Each gateway probes them once a second, so
-#: one notices a common fault earlier.
+#: The peer counts as healthier only if it alone has reached the reference addresses for this many seconds.
+#: Each gateway probes them once a second, so one gateway notices a common fault earlier than the other.
 REFERENCE_FAULT_DELAY_S = 3.0
-#: A gateway that has just released the role does not claim it again for this long, s.
+#: A gateway that has just released the role does not claim it again for this many seconds.
 RECLAIM_DELAY_S = 1.0
-#: Announcements are repeated after these delays, s (locktime of neighbours is 1 s), then each refresh.
+#: Address announcements are repeated after these delays in seconds, then at the refresh interval.
+#: Neighbours ignore a changed MAC for 1 s (the ARP lock time).
 REANNOUNCE_DELAYS_S = (1.1, 5.0)
-#: Minimum interval per port between announcements against a peer that answers too, s (hard case ``announcements``).
+#: Minimum seconds between announcements on a port where the peer answers too (hard case ``announcements``).
 DUPLICATE_ANNOUNCE_INTERVAL_S = 10.0
 
 
@@ -57,7 +58,7 @@ class Active:
         self._worse_since: float | None = None  #: since when the peer has been healthier than this gateway
 
     def deadline(self) -> float:
-        """Return when the next renewal or announcement is due, s."""
+        """Return when the next renewal or announcement is due, in seconds on the boot clock."""
         return min(self.next_renew, self.announce_at[0] if self.announce_at else NEVER)
 
     def on_heartbeat(self, beat: Heartbeat) -> None:
@@ -129,7 +130,7 @@ class Active:
             )
 
     def renew_before_heartbeat(self) -> None:
-        """Renew with the regular heartbeat, so that the peer always knows when the lease ends.
+        """Renew the lease with the regular heartbeat, so that the peer always knows when the lease ends.
 
         The peer waits for that moment if heartbeats stop. An unreported renewal raises the outage from 60 to 280 ms.
         """
@@ -164,7 +165,7 @@ class Active:
             return
         handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S
         if core.takeover.yielding:
-            return  # that step has its own timeout
+            return  # stopping services and writes has its own timeout
         timeout_s = HANDOVER_TIMEOUT_S + (YIELD_TIMEOUT_S if core.plan.data else 0) + core.takeover.services_timeout_s()
         if core.now - handover.started > timeout_s:
             text = (
@@ -177,7 +178,10 @@ class Active:
             core.emit(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
     def grant_or_abort(self, ok: bool, text: str) -> None:
-        """Grant the role if the peer has all writes (``ok``), or if this gateway is forced, stopping or unhealthy."""
+        """Grant the active role if the peer has all writes (``ok``), and otherwise abort the handover.
+
+        A forced handover, or one from a stopping or unhealthy gateway, is granted even if the peer lacks writes.
+        """
         handover = self.handover
         if handover is None or handover.granted:
             return
@@ -232,7 +236,7 @@ class Active:
                 core.takeover.roll_back()
 
     def watch_health(self) -> None:
-        """Fail over to a healthier peer, and unblock causes that the active gateway no longer has."""
+        """Fail over to a healthier peer. A fault that the active gateway no longer has may cause failovers again."""
         core = self.core
         if not core.health.causes and not core.damping.uncured:
             self._worse_since = None
@@ -267,7 +271,7 @@ class Active:
         self.begin_handover(HandoverReason.HEALTH)
 
     def _is_peer_healthier(self) -> bool:
-        """Return whether the peer is healthier, and not only because it probed earlier or later."""
+        """Return whether the peer is healthier. A difference caused only by the timing of probes does not count."""
         core = self.core
         if not core.health.causes:  # the usual case, checked with each message
             self._worse_since = None
@@ -331,9 +335,9 @@ class Active:
             )
 
     def on_duplicate_address(self, port: PortEvidence) -> None:
-        """Handle the peer's answer for our address: release it if we claimed after a hold.
+        """Handle the peer answering for our address (hard case ``leaving_hold``).
 
-        See the hard case ``leaving_hold``.
+        This gateway releases the address if it claimed it after waiting for the peer's lease to end.
         """
         core = self.core
         if self.out_of_hold and (core.peer_at is None or core.peer_at < core.since):
@@ -400,7 +404,7 @@ class Active:
         if core.role is not Role.ACTIVE:
             return
         if core.is_lease_expired(event.at):
-            # The renewal re-created a lapsed address: release it at once, and listen (hard case ``stalls``).
+            # The renewal re-created an expired address, so the gateway must release it at once (hard case ``stalls``).
             core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
             core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
         elif core.arbiter.is_renewal_too_late():

@@ -15,12 +15,13 @@ from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType,
 if TYPE_CHECKING:
     from .core import Core
 
-#: Timeout for the arbiter's reply, s.
+#: Timeout for the arbiter's reply, in seconds.
 REPLY_TIMEOUT_S = 1.0
-#: The active gateway asks after this much silence following the loss of a direct cable, s. The passive gateway probes
-#: first, so it asks later.
+#: The active gateway asks the arbiter if the peer is silent for this many seconds after a direct cable went down.
+#: The passive gateway probes first, so it asks later.
 CARRIER_LOSS_DELAY_S = 0.015
-#: Minimum gap between two probe rounds of the peer, s. A round that lasts ``UNANSWERED_ROUND_S`` was not answered.
+#: A probe from the peer after a pause of this many seconds starts a new probe round.
+#: A round that lasts ``UNANSWERED_ROUND_S`` shows that the peer does not receive our answers.
 MIN_ROUND_GAP_S = 0.1
 UNANSWERED_ROUND_S = 0.011
 #: The phases in which a passive gateway may need the arbiter.
@@ -36,14 +37,14 @@ class Arbiter:
         self.granted_at = -NEVER  #: send time of the last granted request
         self.echoed_at = -NEVER  #: send time of the last message that the peer echoed
         self._reply_at = self._asked_at = self._carrier_at = -NEVER
-        self._round_at = self._probed_at = -NEVER  #: first and last probe of the peer's last probe round
+        self._round_at = self._probed_at = -NEVER  #: arrival times of the first and last probe in the peer's last round
         self._turn = 0
         self._pending = False  #: a request is pending
         self._may_hold_grant = False  #: the arbiter may hold a grant for this gateway
-        self.use = ArbiterUse.NONE  #: set with each plan; NONE in a cluster of one
+        self.use = ArbiterUse.NONE  #: how the arbiter is used; NONE in a cluster of one gateway
 
     def deadline(self) -> float:
-        """Return when the next request, its timeout, or stepping down without a proof is due."""
+        """Return when the next timer is due: a request, its timeout, or stepping down for lack of confirmation."""
         core = self.core
         answer = self._asked_at + REPLY_TIMEOUT_S if self._pending else NEVER
         if core.role is not Role.ACTIVE:
@@ -68,7 +69,7 @@ class Arbiter:
         return self.verdict()
 
     def verdict(self) -> bool | None:
-        """Like :meth:`may_serve`, but without sending a request."""
+        """Return whether the arbiter's last reply lets this gateway serve alone; None if there is no recent reply."""
         if self.use is ArbiterUse.NONE:
             return True
         if self.reply is None or not self._is_reply_fresh():
@@ -76,10 +77,10 @@ class Arbiter:
         return tables.may_serve_alone(self.reply, self.use is ArbiterUse.REQUIRED)
 
     def earliest_claim_at(self) -> float:
-        """Return when a passive gateway may claim at the earliest where the arbiter is required, boot time in s.
+        """Return the earliest boot-clock time at which a passive gateway may claim if the arbiter is required.
 
-        An isolated active peer has released its addresses by then. Its last proof predates our last contact with it, or
-        this agent's start. A restarting peer keeps them for the time that it announced.
+        By then an isolated active peer has released its addresses, because nobody has confirmed its role since our last
+        contact or since this agent started. A restarting peer keeps its addresses for the time that it announced.
         """
         core = self.core
         if self.use is not ArbiterUse.REQUIRED:
@@ -102,7 +103,7 @@ class Arbiter:
         return self.use is ArbiterUse.NONE or not self.is_isolated() or self.verdict() is True
 
     def has_recent_proof(self) -> bool:
-        """Return whether the addresses may be renewed. A required arbiter demands a recent proof of the role."""
+        """Return whether the addresses may be renewed. With a required arbiter, the role must be recently confirmed."""
         return self.use is not ArbiterUse.REQUIRED or self._unproven_s() <= self.core.plan.timing.proof_s
 
     def is_renewal_too_late(self) -> bool:
@@ -143,7 +144,7 @@ class Arbiter:
             self.echoed_at = max(self.echoed_at, echo_at)
 
     def forget_peer(self) -> None:
-        """Count a change of peer as a proof of the role, because the new peer knows no other term."""
+        """Treat a change of peer as a confirmation of the active role, because the new peer cannot have claimed it."""
         self.echoed_at = self.core.now
 
     def on_carrier_lost(self) -> None:
@@ -153,7 +154,7 @@ class Arbiter:
     # Timers -------------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        """Run the arbiter's timers. This precedes the timers of the roles."""
+        """Run the arbiter's timers. Call this before the timers of the active or passive role."""
         core = self.core
         if self._pending and core.now >= self._asked_at + REPLY_TIMEOUT_S:
             self.on_reply(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))

@@ -27,7 +27,7 @@ from .takeover import PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
 
 
 class Fault(Enum):
-    """A fault of a settled cluster. It affects the active gateway unless noted."""
+    """A fault that strikes a healthy, stable cluster. It affects the active gateway unless noted."""
 
     POWER_OFF = "power_off"
     POWER_OFF_DIRECT = "power_off_direct"  #: a power loss that the passive gateway sees as a lost carrier
@@ -37,7 +37,7 @@ class Fault(Enum):
     AGENT_THAWED = "agent_thawed"  #: the agent is frozen, and resumes just when its lease has expired
     PAUSE = "pause"  #: the whole machine stalls, and resumes later
     LAN_CABLE = "lan_cable"
-    DEAD_LAN = "dead_lan"  #: the carrier is up, nothing goes out, or nothing at all passes
+    DEAD_LAN = "dead_lan"  #: the port has a carrier, but sends nothing or passes nothing at all
     DEAF_LAN = "deaf_lan"  #: the port has a carrier and sends, but receives nothing
     REQUEST = "request"  #: a manual failover, maintenance, or a clean stop or reboot
     RESTART = "restart"  #: the agent is restarted on purpose, and returns in time
@@ -55,13 +55,14 @@ class Fault(Enum):
 
 @dataclass(frozen=True)
 class Site:
-    """The properties of a cluster and its network that the bounds depend on.
+    """The properties of a cluster and its network that determine the worst-case outage times.
 
-    :param data: the database is shared; ``services``: services or hooks follow the role.
-    :param arbiter: how one is used; it answers both gateways.
+    :param data: whether the database is shared.
+    :param services: whether services or hooks are started and stopped with the active role.
+    :param arbiter: whether an arbiter is used. The arbiter is assumed to answer both gateways.
     :param message_s: the longest time that a message is on its way, in one direction.
-    :param late_s: how late a machine does what is due.
-    :param carrier_s: how late a kernel reports that a carrier is gone.
+    :param late_s: the longest delay with which a machine runs a timer that is due.
+    :param carrier_s: the longest delay with which the kernel reports a lost carrier.
     """
 
     timing: Timing
@@ -74,7 +75,7 @@ class Site:
 
     @property
     def services_s(self) -> float:
-        """The timeout of each wait for services and hooks, s."""
+        """The timeout of each wait for services and hooks, in seconds."""
         return min(SERVICES_TIMEOUT_S, self.timing.lease_s / 2) if self.services else 0.0
 
 
@@ -83,7 +84,7 @@ class Step:
     """One waiting time that contributes to a :class:`Bound`.
 
     :param name: what is waited for.
-    :param formula: how long, from the settings and the code's constants.
+    :param formula: a description of how the duration follows from the settings.
     """
 
     name: str
@@ -93,7 +94,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Bound:
-    """The longest time with two gateways on one address, and the longest outage, as the steps that they consist of."""
+    """The worst case of a fault: the steps during which both gateways hold an address, and those while neither does."""
 
     fault: Fault
     two: tuple[Step, ...]
@@ -119,9 +120,9 @@ def message_step(site: Site, times: int = 1) -> Step:
 
 
 def repeated_message_step(offered: bool) -> Step:
-    """The repetition of a message that was ignored because a later one overtook it on another path.
+    """Return the time lost by repeating a handover message that a later message overtook on another path.
 
-    :param offered: the outage has begun before the offer; else the grant alone can cost something.
+    :param offered: whether the outage began before the offer. If not, only a repeated grant prolongs the outage.
     """
     grant_s = HANDOVER_REPEAT_INTERVAL_S / 2
     formula = "20 ms for an offer, 10 ms for a grant that was overtaken by a later message"
@@ -142,7 +143,7 @@ def last_probe_timeout_s(site: Site) -> float:
 
 
 def probing_s(site: Site) -> float:
-    """Return the duration of a probe round, including the wait for its last answer, s."""
+    """Return the duration of a probe round, including the wait for its last answer, in seconds."""
     timing = site.timing
     return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
 
@@ -166,7 +167,7 @@ def release_steps(site: Site) -> tuple[Step, ...]:
 
 
 def lease_expiry_steps(site: Site) -> Step:
-    """Return the steps from the end of the lease in the kernel to the end of an unanswered probe round."""
+    """Return the time from the expiry of the peer's lease to the end of an unanswered probe round."""
     timing = site.timing
     seconds = (
         OVERDUE_PROBE_INTERVAL_S
@@ -233,7 +234,7 @@ def _agent_dead_bound(site: Site) -> Bound:
 
 
 def _agent_thawed_bound(site: Site) -> Bound:
-    """Return the bound for an agent that resumes after its lease: it releases, and the peer waits for it."""
+    """Return the worst case for a frozen agent that resumes after its lease has expired."""
     timing = site.timing
     none = (
         lease_expiry_steps(site),
@@ -393,5 +394,5 @@ def bound(fault: Fault, site: Site) -> Bound:
 
 
 def addresses_gone_after_s(timing: Timing) -> float:
-    """Return when the kernel of a gateway whose agent is dead has dropped its addresses at the latest, s."""
+    """Return the longest time, in seconds, for which the kernel keeps the addresses after the agent has died."""
     return timing.lease_s + kernel_late_s(timing.lease_s)

@@ -11,13 +11,14 @@ from .model import NEVER, MessageType
 if TYPE_CHECKING:
     from .core import Core
 
-#: Commits wait this long for a peer that lags or is silent, s.
+#: Commits wait this many seconds for a peer that lags or is silent.
 DEGRADE_AFTER_S = 0.4
-#: With slow heartbeats, a silent peer gets two intervals (one heartbeat may be lost) plus this time, s.
+#: With slow heartbeats, commits wait for a silent peer for two heartbeat intervals plus this many seconds.
 SILENCE_MARGIN_S = 0.2
-#: Time for the peer to acknowledge asynchronous commits, s. Otherwise it could take over unaware of missing data.
+#: Seconds for the peer to acknowledge the switch to asynchronous commits.
+#: Without that notice, the peer could take over unaware that it lacks data.
 ACKNOWLEDGE_TIMEOUT_S = 0.2
-#: A request without an answer after this time was lost with the worker, s.
+#: A request that is unanswered after this many seconds counts as lost, because the worker has ended.
 REPLY_TIMEOUT_S = 2.0
 
 
@@ -38,7 +39,7 @@ class DatabaseState:
         self._consent_until = NEVER
 
     def deadline(self) -> float:
-        """Return when commits stop waiting for the peer, s."""
+        """Return the boot-clock time at which commits stop waiting for the peer."""
         waits = self._may_wait and self._requested_mode is not False and self.core.arbiter.is_role_secure()
         if waits and self.core.peer_at is not None:
             silent_at = NEVER if self._is_peer_restarting() else self.core.peer_at + self._silence_timeout_s()
@@ -66,16 +67,16 @@ class DatabaseState:
             return
         self.caught_up = event.caught_up
         lost = self._requested_mode is not None and core.now - self._requested_at > REPLY_TIMEOUT_S
-        if self._refused or lost:  # retry no earlier, because a full disk would refuse again
+        if self._refused or lost:  # wait before retrying, because a full disk would refuse again
             self._requested_mode = None
             self._refused = False
         if not core.plan.synchronous:
             core.behind = core.behind and not event.caught_up
-            if self._may_wait or not self._released:  # a previous agent's setting may be in force
+            if self._may_wait or not self._released:  # an earlier agent may have left synchronous commits on
                 self._request_mode(False)
             return
         if event.caught_up:
-            core.behind = False  # the peer's unreplicated writes are in its quarantine
+            core.behind = False  # the peer has set its unreplicated writes aside, so our data is current
             self._lost_since = None
             self._consent_until = NEVER
             if not self.commits_wait_for_peer() and core.is_peer_fresh():
@@ -99,7 +100,7 @@ class DatabaseState:
         if on is None:
             self._refused = True
             return
-        if self._requested_mode in (on, None):  # otherwise a later request is pending
+        if self._requested_mode in (on, None):  # a reply for another mode means that a later request is pending
             self._requested_mode = None
         self._released = not on
         self._may_wait = on or self._requested_mode is True
@@ -147,7 +148,7 @@ class DatabaseState:
             core.send(MessageType.BEAT)
 
     def switch_to_async_if_due(self) -> None:
-        """Commit asynchronously once the peer knows of it or is unreachable (hard case ``degraded``)."""
+        """Switch to asynchronous commits once the peer has been told or is unreachable (hard case ``degraded``)."""
         core = self.core
         if self._consent_until == NEVER or not self.core.arbiter.is_role_secure():
             return

@@ -40,18 +40,18 @@ from .model import (
 from .passive import Passive
 from .takeover import Takeover, Terms
 
-#: With this many working paths, heartbeats alternate between two halves of them. That saves a third of the agent's
-#: processor time, and each heartbeat still takes two independent paths.
+#: With at least this many working paths, each heartbeat uses only half of them, alternately.
+#: That saves a third of the agent's processor time, and each heartbeat still takes two independent paths.
 SPREAD_PATHS = 4
-#: A clone blocks claims for this long after its last proof of life, s (hard case ``clones``).
+#: A clone blocks claims for this many seconds after its last proof of life (hard case ``clones``).
 CLONE_TIMEOUT_S = 5.0
-#: Retry interval of a claim when the term counter is exhausted, s.
+#: Retry interval of a claim when the term counter is exhausted, in seconds.
 CLAIM_RETRY_INTERVAL_S = 60.0
 
 
 @dataclass(slots=True)  # slots are faster, and each heartbeat reads the fields hundreds of times
 class Core:
-    """The decision state of one cluster member. ``began`` is the boot time at its start, s."""
+    """The decision state of one cluster member. ``began`` is its start time, in seconds on the boot clock."""
 
     plan: Plan
     start: Start
@@ -78,8 +78,8 @@ class Core:
     peer_synchronous: bool | None = None  #: the commit mode that an active peer last reported; None if it never did
     behind: bool = False  #: the data may be older than the peer's
     contact_since: float = -NEVER  #: since when the peer has been heard without a long silence
-    heartbeat_due: bool = False  #: a heartbeat is sent in this very call of :meth:`wake`
-    #: revisions of the settings with the same ports and addresses as those in force
+    heartbeat_due: bool = False  #: whether the current call of :meth:`wake` sends a heartbeat
+    #: the settings revisions that have the same ports and addresses as the current settings
     compatible_revisions: set[int] = field(default_factory=set)
 
     data: DatabaseState = field(init=False)
@@ -122,7 +122,7 @@ class Core:
     # Called by the agent ---------------------------------------------------------------------------------
 
     def replan(self, plan: Plan, now: float) -> None:
-        """Apply new settings. Evidence of remaining paths and ports is kept; that of a former peer is dropped."""
+        """Apply new settings. Keep observations on remaining paths and ports, and drop those about a former peer."""
         former = self.plan
         self.plan = plan
         self.now = now
@@ -136,7 +136,8 @@ class Core:
         for path in plan.paths:
             self.paths[path.name].path = path
         self.ports = {name: self.ports.get(name) or PortEvidence(name, carrier_since=now) for name in plan.ports}
-        if (former.ports, former.further_ports) != (plan.ports, plan.further_ports):  # causes name ports by their index
+        # Health faults refer to ports by index, so they become invalid when the port list changes.
+        if (former.ports, former.further_ports) != (plan.ports, plan.further_ports):
             self.health.forget((CauseKind.NO_CARRIER, CauseKind.UNSEEN, CauseKind.ENSLAVED, CauseKind.UNREACHABLE))
         if (former.ports, former.addresses) == (plan.ports, plan.addresses):
             self.compatible_revisions.add(plan.revision)
@@ -241,9 +242,9 @@ class Core:
         return self._drain()
 
     def deadline(self) -> float:
-        """Return the boot time at which :meth:`wake` must be called at the latest, s.
+        """Return the latest time at which :meth:`wake` must be called, in seconds on the boot clock.
 
-        It is never in the past: work that a change of role or phase makes due must not count as a stall.
+        The time is never in the past. Otherwise work that a role change makes due would look like a stalled loop.
         """
         role: Active | Passive = self.active if self.role is Role.ACTIVE else self.passive
         handover = self.active.handover
@@ -294,7 +295,7 @@ class Core:
         return self._drain()
 
     def is_lease_expired(self, at: float) -> bool:
-        """Return whether the lease of the addresses is over by that moment, boot time in s."""
+        """Return whether the address lease has expired by the given time, in seconds on the boot clock."""
         return self.renewed_at is not None and at - self.renewed_at > self.leased_s
 
     def beat(
@@ -304,7 +305,7 @@ class Core:
         port_info: Mapping[str, PortInfo] = {},
         forwards: bool = False,
     ) -> Heartbeat:
-        """Return the next message, with the agent's ``port_info`` by port and whether the kernel ``forwards``."""
+        """Build the next heartbeat from the state of each port (``port_info``) and of IP forwarding (``forwards``)."""
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
         left_s = self.restart.reported_left_s(kind, self.renewed_at if holds else None)
         return Heartbeat(
@@ -383,7 +384,7 @@ class Core:
                 ),
             )
             if self.role is Role.ACTIVE:
-                self.emit(Announce())  # every regained contact is announced (keepalived #166)
+                self.emit(Announce())  # announce the addresses whenever contact is regained (keepalived issue 166)
         if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
         self.passive.end_suspicion(event.path)
@@ -508,7 +509,7 @@ class Core:
         if term != self.start.adopt:
             self.preference.on_term_started(motive)
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
-        # A hold lasts a whole lease, and no service outlives its agent that long.
+        # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
         self.send(MessageType.BEAT)
         self.log_event(
@@ -552,17 +553,18 @@ class Core:
         self.passive.forget_peer()
 
     def _align_next_heartbeat(self) -> None:
-        """Send our heartbeat on receiving the peer's if it is due soon, so that one wake-up serves both.
+        """Send our heartbeat early when the peer's arrives shortly before it is due, which saves one wake-up.
 
-        Waking up costs ten times as much as the work itself. The first sender wakes twice, so the next heartbeat is
-        slightly early and the gateways may take turns. A longer lead would hide packet loss from the peer's estimate.
+        Waking up costs ten times as much as the work itself. The gateway that sends first wakes twice, so the next
+        heartbeat is slightly early and the gateways may take turns. Sending much earlier would distort the peer's
+        estimate of packet loss.
         """
         interval_s = self.plan.timing.interval_s
         if self._next_beat - self.now < interval_s / 2:
             self._next_beat = self.now - interval_s / 100
 
     def _select_heartbeat_paths(self) -> tuple[str, ...]:
-        """Return the paths of the present heartbeat: half of them in turn while each is heard, else all (empty).
+        """Return the paths for this heartbeat: alternating halves while all paths work, else an empty value for all.
 
         A peer that sends probes is missing our heartbeats, so it gets them on every path.
         """
@@ -583,7 +585,7 @@ class Core:
         )
 
     def is_peer_fresh(self) -> bool:
-        """Return whether the peer was heard on any path within the time that starts a suspicion."""
+        """Return whether the peer was heard so recently, on any path, that there is no need to probe it."""
         return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
 
     def peer_up(self) -> bool:
@@ -592,11 +594,12 @@ class Core:
         return recent and not self.peer_lost
 
     def peer_mac(self, name: str) -> bytes:
-        """Return the peer's MAC on a port: the signed one, else the last known one, else b""."""
+        """Return the peer's MAC on a port: from its signed heartbeats, else the last stored MAC, else b""."""
         index = self.plan.ports.index(name)
         if index < len(reports := self.peer_ports()):
             return reports[index].mac
-        if signed := self.ports[name].signed_mac:  # the MAC in the plan is as old as the settings
+        # Prefer the MAC from heartbeats, because the stored MAC may be outdated.
+        if signed := self.ports[name].signed_mac:
             return signed
         return self.plan.peer_macs[index] if index < len(self.plan.peer_macs) else b""
 

@@ -19,17 +19,17 @@ class Heard:
 
     path: str
     beat: Heartbeat
-    #: the round-trip time measured with this message, s, or None
+    #: the round-trip time measured with this message, in seconds, or None
     rtt_s: float | None = None
-    #: this or a later message already arrived on another path, so it only proves that its path works
+    #: True if this or a later message already arrived on another path; it then proves only that its path works.
     stale: bool = False
-    #: send time of our message that the peer echoes, boot time in s, or None
+    #: When we sent the message that the peer echoes, in seconds on the boot clock; None if unknown.
     echo_at: float | None = None
 
 
 @dataclass(slots=True)
 class Carrier:
-    """A port's carrier, at the start and at each change."""
+    """The carrier state of a port, reported at the agent's start and at each change."""
 
     port: str
     up: bool
@@ -54,7 +54,7 @@ class OtherHostSeen:
 
 @dataclass(slots=True)
 class CloneHeard:
-    """Another machine with this gateway's own identity is alive: it has just answered our challenge on a path."""
+    """A live machine with this gateway's own identity (a clone) has just answered our challenge."""
 
     path: str
 
@@ -76,9 +76,9 @@ class HealthReport:
 
 @dataclass(slots=True)
 class Renewed:
-    """The kernel confirmed the lease; ``at`` is the boot time read after its acknowledgement, s.
+    """The kernel has confirmed the address lease at ``at``, in seconds on the boot clock.
 
-    ``extended``: it is the long one of a restart.
+    ``extended`` is true for the longer lease that covers a restart of the agent.
     """
 
     at: float
@@ -96,7 +96,7 @@ class Refused:
 class FailoverRequested:
     """The active gateway is asked to hand its role over.
 
-    :param forced: also if the peer lacks the last writes.
+    :param forced: hand over even if the peer lacks the last writes.
     """
 
     motive: HandoverReason
@@ -115,7 +115,7 @@ class TakeOverRequested:
 
 @dataclass(slots=True)
 class RestartRequested:
-    """This agent is to be restarted; the addresses stay leased, and the new one has ``within_s`` to come up."""
+    """The agent is about to be restarted. The addresses stay leased for ``within_s`` seconds meanwhile."""
 
     within_s: float
 
@@ -184,7 +184,7 @@ class FollowerSeen:
 
 @dataclass(slots=True)
 class SynchronousSet:
-    """The database answers :class:`SetSynchronous`; None: it refused."""
+    """The database's reply to :class:`SetSynchronous`: the commit mode now in force, or None if it refused."""
 
     on: bool | None
 
@@ -209,7 +209,7 @@ class ArbiterAnswered:
     """The result of :class:`AskArbiter`, which may be a timeout.
 
     :param turn: number of the request.
-    :param at: when it was sent, boot time in s.
+    :param at: when the request was sent, in seconds on the boot clock.
     """
 
     turn: int
@@ -285,7 +285,7 @@ class Renew:
 
 @dataclass(slots=True)
 class Extend:
-    """Lease all addresses for ``lease_s``: this agent is about to be restarted; answered by :class:`Renewed`."""
+    """Lease all addresses for ``lease_s`` seconds to cover a restart of the agent; answered by :class:`Renewed`."""
 
     lease_s: float
 
@@ -294,8 +294,8 @@ class Extend:
 class Announce:
     """Send gratuitous ARP and unsolicited neighbour advertisements for all addresses.
 
-    :param again: a repetition, off the critical path: to known neighbours also by unicast, for networks that suppress
-        broadcast ARP (hard case ``announcements``).
+    :param again: whether this is a repeated, less urgent announcement. It is also sent by unicast to known neighbours,
+        for networks that suppress broadcast ARP (hard case ``announcements``).
     """
 
     again: bool = False
@@ -327,7 +327,7 @@ class KeepData:
 class YieldData:
     """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`.
 
-    :param bulk: wait for the bulk tables too.
+    :param bulk: also wait until the peer has the last writes to the asynchronously replicated bulk tables.
     """
 
     bulk: bool

@@ -8,50 +8,52 @@ from enum import Enum
 
 from .model import NEVER, Path
 
-#: MACs kept per port: enough for a large hotel, because a forgotten one must be learned again.
+#: The number of MACs remembered per port, which is enough for a large hotel.
 MAX_NEIGHBOURS = 8192
-#: Neighbours are learned during this much contact with the peer, s. ARP caches refresh every 30-60 s.
+#: Neighbours are learned during this many seconds of contact with the peer. ARP caches refresh every 30-60 s.
 LEARNING_PERIOD_S = 60.0
-#: A frame read this shortly before a message of the peer may have arrived after it, s.
+#: A frame that is read up to this many seconds before a peer's message may really have arrived after it.
 MAX_READ_DELAY_S = 0.5
-#: A neighbour heard this long after the peer's last message proves that the fault is at the peer, s.
+#: If a neighbour is still heard this many seconds after the peer's last message, the fault is at the peer.
 PEER_FAULT_DELAY_S = 10.0
-#: A port has traffic if a third host was heard within this time, s. ARP caches refresh every 30-60 s.
+#: A port has traffic if a third host was heard within this many seconds. ARP caches refresh every 30-60 s.
 MAX_TRAFFIC_AGE_S = 60.0
 #: Heartbeats kept per path to estimate packet loss.
 LOSS_WINDOW = 50
-#: A conflicting MAC is shown this long after it was last seen, s.
+#: A conflicting MAC is shown this many seconds after it was last seen.
 MAX_CONFLICT_AGE_S = 30.0
-#: The peer may use its former MAC for this long, s, because its frames are prebuilt and rebuilding takes time.
+#: The peer may keep using its former MAC for this many seconds, while it rebuilds its prepared frames.
 FORMER_MAC_GRACE_S = 10.0
-#: A port is not cut off if it heard other hosts this long after the peer, and this recently, s.
+#: A peer's port counts as cut off if neighbours are heard this many seconds after three missed heartbeats.
+#: The neighbours must have been heard within the last ``MAX_NEIGHBOUR_AGE_S`` seconds.
 CUT_OFF_MARGIN_S = 0.1
 MAX_NEIGHBOUR_AGE_S = 10.0
-#: The peer's report on a port is ignored for this long plus three heartbeats after it was cut off, s. It probes every
-#: 0.5 s, and has had no answer yet.
+#: After the peer's port was cut off, its report on the port is ignored for this many seconds plus three heartbeats.
+#: The peer probes only every 0.5 s, so it cannot have had an answer sooner.
 RECOVERY_S = 0.6
-#: Frames this soon after the last answer prove nothing, s: two probes. A port that hears again needs time for one probe
-#: and its answer, s.
+#: Frames within this many seconds (two probes) of the last probe answer prove nothing about the virtual IP.
+#: A port that receives again also needs time for one probe and its answer.
 ANSWER_GRACE_S = 1.0
 REPROBE_DELAY_S = 0.6
-#: A port may be deaf if the virtual IP fell silent this long before the peer did, s. Probes are 0.5 s apart.
+#: A port may have stopped receiving if the virtual IP fell silent there this many seconds before the peer did.
 DEAF_PORT_LEAD_S = 1.25
 #: Regular probes of the virtual IP that must stay unanswered before it counts as unseen (0.5 s apart).
 UNSEEN_PROBES = 3
-#: The number of unanswered probes if the peer's heartbeats still arrive on the port: the network may only be lossy.
+#: More probes must stay unanswered while the peer's heartbeats still arrive, because the network may only be lossy.
 UNSEEN_PROBES_ALIVE = 20
 
 
 class Neighbours:
-    """The hosts that prove that a port is still in the guests' network. A wrong VLAN has traffic too.
+    """The hosts whose traffic proves that a port is still in the guests' network, and not in a wrong VLAN.
 
-    A neighbour is a host that was heard while the peer was. Guests change, and the peer may be off for weeks, so every
-    host counts once a neighbour has outlasted the peer. Every host also counts while learning.
+    A neighbour is a host that was heard on the port while the peer was heard there too. Every host counts during the
+    learning period. Every host also counts once a neighbour is still heard after the peer fell silent, because the peer
+    may be off for weeks while guests change.
     """
 
     def __init__(self) -> None:
         self._known: OrderedDict[bytes, None] = OrderedDict()
-        #: When each new host was first heard, boot time in s.
+        #: When each new host was first heard, in seconds on the boot clock.
         self._newcomers: OrderedDict[bytes, float] = OrderedDict()
         self._peer_at: float | None = None
         self._contact_s = 0.0  #: total time of contact with the peer on this port
@@ -66,7 +68,7 @@ class Neighbours:
         return len(self._known) + len(self._newcomers)
 
     def record_host(self, mac: bytes, now: float) -> bool:
-        """Record a third host's frame, and return whether it is a neighbour's."""
+        """Record a frame from a host other than the two gateways, and return whether that host is a known neighbour."""
         if mac in self._known:
             self._known.move_to_end(mac)
             if self._peer_at is not None and now - self._peer_at > PEER_FAULT_DELAY_S and not self._settled:
@@ -78,9 +80,10 @@ class Neighbours:
         return self._settled or not self.learned
 
     def record_peer(self, now: float, away_s: float) -> None:
-        """Record a message of the peer, and make the hosts heard before it neighbours.
+        """Record a message from the peer. Hosts that were heard before this message become known neighbours.
 
-        :param away_s: after a longer gap they are discarded, because the port may have been in another network.
+        :param away_s: if the peer was silent for longer, these hosts are discarded, because the port may have been in
+            another network.
         """
         if self._peer_at is not None and now - self._peer_at <= away_s:
             self._contact_s += now - self._peer_at
@@ -93,7 +96,7 @@ class Neighbours:
             _evict_oldest(self._known)
 
     def latest(self, count: int) -> list[bytes]:
-        """Return the MACs that were heard last; newcomers count as the latest."""
+        """Return the MACs that were heard most recently. Hosts that are not yet neighbours count as the most recent."""
         return [*self._known, *self._newcomers][-count:]
 
     def forget_peer(self) -> None:
@@ -125,13 +128,13 @@ class PathEvidence:
     first_at: float | None = None
     rtt_s: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
-    #: when recent heartbeats came, and a running count of the intervals that they cover
+    #: Arrival times of recent heartbeats, each with the running count of heartbeat intervals.
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
         """Record a message that arrived on this path.
 
-        :param every: intervals between regular heartbeats on this path; 0 for other messages.
+        :param every: the number of heartbeat intervals between regular heartbeats on this path; 0 for other messages.
         """
         self.heard_at = now
         if self.first_at is None:
@@ -143,13 +146,13 @@ class PathEvidence:
             self.rtts.append(rtt_s)
 
     def silent_s(self, now: float) -> float:
-        """Return how long the path has been silent, s; infinite if it was never heard."""
+        """Return how long the path has been silent, in seconds; infinite if it was never heard."""
         return float("inf") if self.heard_at is None else now - self.heard_at
 
     def usual_rtt_s(self) -> float:
-        """Return the 80th percentile of the round trip time, s.
+        """Return the 80th percentile of the round-trip time, in seconds.
 
-        The maximum would include a thawed peer's late answers, and raise a takeover from 60 to 320 ms.
+        The maximum would include late answers from a peer that was frozen, and slow a takeover from 60 to 320 ms.
         """
         return sorted(self.rtts)[len(self.rtts) * 4 // 5] if self.rtts else 0.0
 
@@ -170,9 +173,9 @@ class PortEvidence:
     port: str
     carrier: bool = False
     carrier_since: float = 0.0
-    #: the peer answered for the virtual IP here
+    #: when the peer last answered for the virtual IP on this port
     answered_at: float | None = None
-    #: when a message of the peer arrived here that confirms that it hears ours
+    #: when the peer last confirmed on this port that it receives our messages
     both_ways_at: float | None = None
     #: when any message of the peer arrived on this port, by Ethernet or UDP
     peer_heard_at: float | None = None
@@ -183,7 +186,7 @@ class PortEvidence:
     signed_mac: bytes = b""
     former_mac: bytes = b""
     mac_changed_at: float = float("-inf")
-    #: MACs that used a shared address and that the peer may yet sign: when each was first seen, and the address
+    #: Unknown MACs that used a shared address and may turn out to be the peer's: first time seen and address, by MAC.
     unsigned: dict[bytes, tuple[float, str]] = field(default_factory=dict)
     conflict_at: float | None = None
     conflict_mac: bytes = b""
@@ -195,7 +198,7 @@ class PortEvidence:
     heard_since: float | None = None
     #: when other hosts were heard here while the peer was not
     cut_off_at: float = float("-inf")
-    #: a probe could not be sent
+    #: when a probe last failed to be sent
     probe_unsent_at: float = float("-inf")
 
     def set_carrier(self, up: bool, now: float) -> None:
@@ -232,7 +235,7 @@ class PortEvidence:
         self.signed_mac = self.former_mac = b""
 
     def record_signed_mac(self, mac: bytes, now: float) -> None:
-        """Record the peer's signed MAC, and clear conflicts attributed to it."""
+        """Record the MAC that the peer reports in signed heartbeats, and clear address conflicts blamed on that MAC."""
         if mac != self.signed_mac:
             self.former_mac = self.signed_mac
             self.signed_mac = mac
@@ -246,14 +249,14 @@ class PortEvidence:
         return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_GRACE_S
 
     def record_other_host(self, mac: bytes, now: float) -> None:
-        """Record a frame from a third host."""
+        """Record a frame from a host other than the two gateways."""
         self.stranger_at = now
         if self.neighbours.record_host(mac, now):
             self.neighbour_at = now
         self.record_traffic(now)
 
     def hears_other_hosts(self, now: float) -> bool:
-        """Return whether third hosts were heard on this port recently, and since its carrier came up."""
+        """Return whether hosts other than the gateways were heard on this port recently, since its carrier came up."""
         return self._is_recent(self.stranger_at, now)
 
     def _is_recent(self, at: float | None, now: float) -> bool:
@@ -275,7 +278,7 @@ class PortEvidence:
     def track_peer_cut_off(self, now: float, interval_s: float, contact_since: float) -> None:
         """Record the time if the peer's port seems cut off: neighbours are heard here, but the peer is not.
 
-        :param contact_since: since when it has been heard at all, on whichever path.
+        :param contact_since: since when the peer has been heard on any path.
         """
         missed_at = -NEVER if self.peer_heard_at is None else self.peer_heard_at + 3 * interval_s + CUT_OFF_MARGIN_S
         if self._is_recent(self.neighbour_at, now) and (self.neighbour_at or -NEVER) > max(missed_at, contact_since):
@@ -304,7 +307,7 @@ class PortEvidence:
     def is_silence_evidence(self, cold: bool) -> bool:
         """Return whether silence on this port proves that the peer is gone (hard case ``blind_port``).
 
-        :param cold: the peer was never heard as active since this agent started.
+        :param cold: whether this agent has never heard the peer as the active gateway.
         """
         if not self.carrier:
             return False
@@ -314,9 +317,9 @@ class PortEvidence:
         return any(at is not None and at >= self.carrier_since for at in proofs)
 
     def may_be_deaf(self, peer_at: float) -> bool:
-        """Return whether this port may receive nothing.
+        """Return whether this port may have stopped receiving frames.
 
-        That is so if the virtual IP fell silent here before the peer did, and no other host was heard since.
+        That is suspected if the virtual IP fell silent here before the peer did, and no other host was heard since.
 
         :param peer_at: when the peer was heard last, on any path.
         """
@@ -326,7 +329,7 @@ class PortEvidence:
     def reading(self, since: float, cold: bool, peer_at: float | None = None) -> Reading:
         """Return the probe result of this port, from the answers since ``since``.
 
-        :param peer_at: when the peer was heard last, None: never.
+        :param peer_at: when the peer was last heard, or None if it never was.
         """
         if not self.carrier:
             return Reading.NO_CARRIER

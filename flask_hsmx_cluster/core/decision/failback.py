@@ -16,11 +16,11 @@ from .model import NEVER, HandoverReason, Role
 if TYPE_CHECKING:
     from .core import Core
 
-#: A failback has succeeded if the preferred gateway keeps the role this long, s.
+#: A failback has succeeded if the preferred gateway keeps the role this many seconds.
 STABLE_PERIOD_S = 24 * 3600.0
-#: The delay is not doubled beyond this, s.
+#: The failback delay doubles after each failed failback, up to this many seconds.
 MAX_DELAY_S = 24 * 3600.0
-#: Lasting reasons against a failback. They are looked up with each heartbeat, so they are built once.
+#: Lasting reasons that block a failback; they are built once, because each heartbeat needs them.
 REQUESTED = Sentence("an operator requested the last failover")
 IN_MAINTENANCE = Sentence("a gateway is in maintenance")
 
@@ -30,7 +30,7 @@ class Failback:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: an operator requested this term
+        #: whether an operator made this gateway active
         self.asked = core.start.asked
         #: why failovers are blocked; "" if they are not
         self.blocked = ""
@@ -45,18 +45,18 @@ class Failback:
         return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
 
     def delay_s(self) -> float:
-        """Return how long the peer must be healthy before a failback, s."""
+        """Return how long the peer must be healthy before a failback, in seconds."""
         delay_s = self.core.plan.preferred_delay_s
         return max(delay_s, min(delay_s * 2.0**self.failed, MAX_DELAY_S))
 
     def left_s(self) -> float | None:
-        """Return how long until the role is handed back, s; None if the timer is not running."""
+        """Return how long until the role is handed back, in seconds; None if the timer is not running."""
         if not self.is_applicable() or self._healthy_since is None:
             return None
         return max(0.0, self._healthy_since + self.delay_s() - self.core.now)
 
     def blocking_reason(self) -> str:
-        """Return why the timer is not running; "" if it does."""
+        """Return why the failback timer is not running, or "" if it is running."""
         core = self.core
         peer = self.core.peer
         if self.asked:
@@ -80,7 +80,7 @@ class Failback:
         return ""
 
     def step(self) -> None:
-        """Run the timer with each heartbeat, and hand over when the delay has passed."""
+        """Advance the failback timer with each heartbeat, and hand the role back when the delay has passed."""
         core = self.core
         if not self.is_applicable() or self.blocking_reason():
             self._healthy_since = None
@@ -101,7 +101,7 @@ class Failback:
     def on_term_started(self, motive: HandoverReason | None) -> None:
         """Update the failback state when this gateway becomes active.
 
-        :param motive: why the role was handed over; None: it was taken.
+        :param motive: why the peer handed the role over, or None if this gateway took over by itself.
         """
         self.asked = motive is HandoverReason.REQUEST
         self._healthy_since = None

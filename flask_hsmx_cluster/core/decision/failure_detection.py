@@ -12,19 +12,21 @@ if TYPE_CHECKING:
     from .core import Core
     from .evidence import PortEvidence
 
-#: Minimum interval per port between announcements against a conflict, s (hard case ``announcements``).
+#: Minimum seconds between announcements on a port with an address conflict (hard case ``announcements``).
 CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
-#: The peer is absent from a port after this many intervals. A path may carry only every second heartbeat.
+#: The peer counts as absent from a port after this many heartbeat intervals.
+#: A path may carry only every second heartbeat.
 MISSED_BEATS = 2.5
-#: The peer's kernel uses a new MAC before its agent signs it. Version 0.1 takes up to this long to sign, s.
+#: A peer of version 0.1 may use a new MAC for this many seconds before its heartbeats report that MAC.
 MAC_SIGNING_TIMEOUT_S = 3.0
-#: Unsigned MACs kept per port. One is enough for an alarm, and a guest can forge any number.
+#: Unknown MACs remembered per port; the number is limited, because a guest can forge any number.
 MAX_UNSIGNED = 8
-#: The dead time is longer than the longest stall seen by this factor.
+#: The silence required before a takeover is the longest observed stall times this factor.
 STALL_MARGIN = 1.25
-#: A stall is remembered this long, s: a short cut of every wire looks the same, and must not slow failovers forever.
+#: A stall of the peer is remembered for this many seconds.
+#: A short cut of all cables looks like a stall, and must not slow failovers forever.
 MAX_STALL_AGE_S = 3600.0
-#: Announced settings arrive within this time, s. The peer has 12 s to apply a change.
+#: Announced settings arrive within this many seconds. The peer has 12 s to apply a change.
 SETTINGS_TIMEOUT_S = 15.0
 
 
@@ -88,14 +90,14 @@ class PortMonitor:
                 core.emit(Announce())
 
     def record_peer_macs(self) -> None:
-        """Record the MACs that the peer has signed in its latest message."""
+        """Record the MACs that the peer reports in its latest signed heartbeat."""
         for port, report in zip(self.core.ports.values(), self.core.peer_ports(), strict=False):
             # The same MAC again changes nothing, unless it may clear a conflict.
             if (report.mac != port.signed_mac or port.unsigned or port.conflict_mac) and any(report.mac):
                 port.record_signed_mac(report.mac, self.core.now)
 
     def _report_conflicts(self, port: PortEvidence) -> None:
-        """Report a MAC as foreign once the peer has had time to sign it. Only the alarm is delayed."""
+        """Raise a conflict alarm for an unknown MAC, once the peer has had time to report that MAC as its own."""
         core = self.core
         for mac, (seen_at, address) in list(port.unsigned.items()):
             if core.now - seen_at < MAC_SIGNING_TIMEOUT_S and (core.is_peer_fresh() or core.phase is Phase.LISTENING):
@@ -122,7 +124,7 @@ class PortMonitor:
             port.conflict_mac = mac
 
     def on_other_host(self, event: OtherHostSeen) -> None:
-        """Record a frame from a third host."""
+        """Record a frame from a host other than the two gateways."""
         port = self.core.ports.get(event.port)
         if port is not None and not port.is_former_peer_mac(event.mac, self.core.now):
             port.record_other_host(event.mac, self.core.now)
@@ -151,7 +153,7 @@ class PortMonitor:
                 core.health.report(Cause(CauseKind.UNSEEN, index), unseen, core.now)
 
     def ports_where_only_peer_hears_hosts(self) -> frozenset[Cause]:
-        """Return UNSEEN for each port on which only the peer hears other hosts."""
+        """Return an UNSEEN fault for each port on which the peer hears other hosts and this gateway does not."""
         reports = self.core.peer_ports()
         return frozenset(
             Cause(CauseKind.UNSEEN, index)
@@ -178,12 +180,12 @@ class PortMonitor:
 
 
 class StallTracker:
-    """Extends the dead time while the peer's machine may be stalled, or may have other addresses."""
+    """Lengthens the silence required before a takeover while the peer may be stalled or may use other addresses."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
         self.longest_s = 0.0
-        self.at = -NEVER  #: when the last stall was seen, boot time in s
+        self.at = -NEVER  #: when the last stall was seen, in seconds on the boot clock
         self._expects_settings_until = -NEVER
 
     def dead_time_s(self) -> float:
@@ -201,15 +203,15 @@ class StallTracker:
         return min(self.longest_s * STALL_MARGIN, core.plan.timing.lease_s)
 
     def expect_settings(self) -> None:
-        """Use a longer dead time, because the peer is about to change its addresses."""
+        """Require a longer silence before a takeover, because the peer is about to change its addresses."""
         self._expects_settings_until = self.core.now + SETTINGS_TIMEOUT_S
 
     def on_settings_applied(self) -> None:
-        """End the longer dead time: this gateway now probes the new addresses too."""
+        """Return to the normal silence before a takeover, because this gateway now probes the new addresses too."""
         self._expects_settings_until = -NEVER
 
     def record_silence(self, silent_s: float) -> None:
-        """Record a stall if the peer resumes its term after ``silent_s``, and its kernel was silent too."""
+        """Record a stall if the peer is still active after ``silent_s`` seconds in which even its kernel was silent."""
         core = self.core
         timing = core.plan.timing
         stood_still = timing.suspect_s < silent_s < timing.lease_s and any(

@@ -17,22 +17,23 @@ from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, g
 if TYPE_CHECKING:
     from .core import Core
 
-#: Time allowed for the new process, s: default, minimum and maximum.
+#: The default, minimum and maximum seconds that the new agent process may take to start.
 RESTART_S = 15
 MIN_RESTART_S = 5
 MAX_RESTART_S = 60
-#: Timeout for extending the write lease, s. After it, the database refuses writes until the new agent runs.
+#: Timeout for extending the write lease, in seconds. After it, the database refuses writes until the new agent runs.
 EXTEND_TIMEOUT_S = 0.3
-#: Longest time from offer to shutdown notice, s. A peer that misses the notice waits this much longer.
+#: The longest time between a restart offer and its shutdown notice, in seconds.
+#: A peer that misses the notice waits this much longer.
 OFFER_MARGIN_S = 2.0
-#: The refusal if neither the peer nor a required arbiter confirms this gateway.
+#: The error message for a restart that is refused because nobody has confirmed this gateway's role.
 UNPROVEN = Sentence("The arbiter has not recently confirmed that this gateway may serve")
 #: The shutdown notice is sent this many times over every path.
 SHUTDOWN_NOTICES = 3
 
 
 def reported_lease_s(beat: Heartbeat) -> float:
-    """Return the remaining lease that the peer reports, capped at the longest possible lease, s."""
+    """Return the remaining lease that the peer reports, capped at the longest possible lease, in seconds."""
     return min(beat.lease_left_ms / 1000, MAX_RESTART_S + OFFER_MARGIN_S)
 
 
@@ -41,13 +42,13 @@ class Restart:
 
     def __init__(self, core: Core) -> None:
         self.core = core
-        #: how long the new process may take, s; 0 if no restart is under way here
+        #: how long the new process may take, in seconds; 0 if no restart is under way here
         self.within_s = 0.0
         #: the peer has confirmed that it waits for the restart
         self.agreed = False
         #: the shutdown notice is sent; this process does nothing more
         self.over = False
-        #: until when the peer's agent may be away, boot time in s
+        #: until when the peer's agent may be away, in seconds on the boot clock
         self.peer_until = -NEVER
         self._peer_announced_at = -NEVER
         self._peer_left = False
@@ -137,7 +138,7 @@ class Restart:
         self.over = True
 
     def reported_left_s(self, kind: MessageType, renewed_at: float | None) -> float:
-        """Return the remaining lease to report, s. A restarting passive gateway reports its planned absence."""
+        """Return the remaining lease to report, in seconds. A passive gateway reports how long its restart may take."""
         if renewed_at is None:
             return self.within_s if self.over else 0.0
         lease_s = self.core.leased_s
@@ -158,7 +159,7 @@ class Restart:
     # The peer -------------------------------------------------------------------------------------------
 
     def on_heartbeat(self, beat: Heartbeat) -> bool:
-        """Track the peer's restart. Return True for its shutdown notice."""
+        """Track the peer's restart from its message. Return True if the message is the peer's shutdown notice."""
         core = self.core
         restarts = beat.motive is HandoverReason.RESTART
         if restarts and beat.kind in (MessageType.OFFER, MessageType.BYE):
@@ -168,13 +169,14 @@ class Restart:
         elif (
             beat.kind is MessageType.BEAT
             and not (restarts or beat.listening)
-            # A heartbeat may predate our answer to the offer. After the notice, one with a lease is the new agent's.
+            # An early heartbeat may predate the restart, but one with a lease after the notice is from the new agent.
             and (core.now - self._peer_announced_at > OFFER_MARGIN_S or (self._peer_left and beat.lease_left_ms > 0))
         ):
             self.peer_until = -NEVER  # the restart was aborted, or is over
         if not (restarts and beat.kind is MessageType.BYE and (beat.role, core.role) == (Role.ACTIVE, Role.PASSIVE)):
             return False
-        core.passive.peer_lease_until = self.peer_until  # the offer announced a longer absence
+        # Shorten the wait, because the restart offer announced a longer absence.
+        core.passive.peer_lease_until = self.peer_until
         if core.phase in (Phase.FOLLOWING, Phase.SUSPECTING):
             core.log_event(
                 "peer_restarts",
@@ -195,7 +197,7 @@ class Restart:
         return self.core.now < self.peer_until
 
     def peer_grace_s(self) -> float:
-        """Return how long the peer's addresses can outlast their lease, s: a restart's long one ends later."""
+        """Return how many seconds the peer's addresses can outlast their lease. A restart increases this margin."""
         extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
         return grace_s(max(self.core.plan.timing.lease_s, extended_s))
 
@@ -205,7 +207,8 @@ class Restart:
     def has_peer_died(self) -> bool:
         """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
 
-        Silence alone is not enough: no heartbeat could contradict it, so a LAN fault would make both gateways active.
+        Silence alone is not enough. A restarting peer sends no heartbeats, so a LAN fault would make both gateways
+        active.
         """
         core = self.core
         direct = {path.path.port for path in core.paths.values() if path.path.direct}

@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 
 from .model import WEIGHTS, Cause, CauseKind
 
-#: A cause must have been gone this long before it counts as gone, s.
+#: A fault counts as ended only after it has been absent for this many seconds.
 RECOVERY_PERIOD_S = 5.0
-#: Every upgrade restarts PostgreSQL, so only an outage of this length causes a failover, s.
+#: Every upgrade restarts PostgreSQL, so only an outage of this many seconds causes a failover.
 DATABASE_GRACE_S = 10.0
-#: After a health failover the next one waits this long, s; doubled with each further one up to the limit.
+#: The minimum seconds between two health failovers; the wait doubles with each failover, up to the maximum.
 MIN_FAILOVER_INTERVAL_S = 60.0
 MAX_FAILOVER_INTERVAL_S = 3600.0
 
@@ -40,13 +40,13 @@ class Health:
         return cause in self._good_since
 
     def restarting_causes(self, now: float) -> frozenset[Cause]:
-        """Return the causes to ignore as a possible restart: the database has just stopped, or is back."""
+        """Return the database fault if it may be just a restart: the database has only just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
         lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_GRACE_S
         return frozenset({cause} & self.causes if lately or self.is_recovering(cause) else ())
 
     def forget(self, kinds: Collection[CauseKind]) -> None:
-        """Drop causes whose meaning has changed. Those that still apply are reported again."""
+        """Drop the faults of these kinds. Faults that still exist will be reported again."""
         for cause in [cause for cause in self.causes if cause.kind in kinds]:
             self.causes.discard(cause)
             self._good_since.pop(cause, None)
@@ -58,13 +58,13 @@ class FailoverDamping:
 
     wait_s: float = 0.0
     not_before: float = float("-inf")
-    _last: int = 0  #: weight of the last failover's cause; a heavier cause does not wait
-    #: causes that a failover may not have cured; ignored until the active gateway is free of them
+    _last: int = 0  #: severity of the last failover's fault; a more severe fault fails over without waiting
+    #: Faults that the last failover may not have cured; they cause no failover until the active gateway loses them.
     uncured: frozenset[Cause] = frozenset()
     _uncured_until: float = float("-inf")
 
     def record_failover(self, now: float, causes: frozenset[Cause]) -> None:
-        """Record a health failover, on both gateways. ``causes`` are those of the formerly active one."""
+        """Record a failover caused by faults. ``causes`` are the faults of the formerly active gateway."""
         if now - self.not_before > MAX_FAILOVER_INTERVAL_S:
             self.wait_s = 0.0
         self.wait_s = min(max(MIN_FAILOVER_INTERVAL_S, self.wait_s * 2), MAX_FAILOVER_INTERVAL_S)
@@ -81,10 +81,11 @@ class FailoverDamping:
         self._uncured_until = float("inf")
 
     def blocked_causes(self, now: float) -> frozenset[Cause]:
-        """Return the causes for which the role does not move now.
+        """Return the faults that must not cause a failover now.
 
-        An unseen address is retried on the peer, because guests have no gateway meanwhile. An address that both kernels
-        refuse or both firewalls drop is a configuration error, which no failover cures.
+        An address that does not answer on the network is tried on the peer again later, because guests have no gateway
+        meanwhile. An address that both kernels refuse or both firewalls drop is a configuration error, which no
+        failover cures.
         """
         if now < self._uncured_until:
             return self.uncured

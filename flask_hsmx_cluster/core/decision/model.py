@@ -12,20 +12,21 @@ from typing import NamedTuple, Protocol
 
 from ..i18n.sentence import Sentence
 
-#: Longest delay between the decision to renew and the renewal in the kernel, s.
+#: Longest delay between the decision to renew and the renewal in the kernel, in seconds.
 RENEWAL_LATE_S = 0.15
-#: A time that never comes, s.
+#: The time of a deadline that never comes.
 NEVER = float("inf")
 #: The reason shown for the passive role until the gateway has heard its peer.
 JUST_STARTED = Sentence("has just started")
 
 
 def kernel_late_s(lease_s: float) -> float:
-    """Return how long an address can outlast a lease of this length, s, with any ``CONFIG_HZ`` from 100 to 1000.
+    """Return how many seconds the kernel may keep an address after a lease of this length has ended.
 
-    IPv4 (``check_lifetime``) and IPv6 (``addrconf_verify_rtnl``) each have one timer for all addresses. It pauses for a
-    second after each run (``ADDRCONF_TIMER_FUZZ_MAX``), and any address change causes a run. It is also rounded up by
-    at most 0.25 s (``ADDRCONF_TIMER_FUZZ``), then to a slot of the timer wheel. Slots grow with the lease.
+    The values hold for any ``CONFIG_HZ`` from 100 to 1000. The kernel expires all addresses with one timer per IP
+    version (``check_lifetime``, ``addrconf_verify_rtnl``). That timer pauses for a second after each run, and any
+    address change causes a run. The expiry is also rounded up by at most 0.25 s, and then to the resolution of the
+    kernel's timer wheel, which is coarser for longer leases.
     """
     if lease_s <= 13:
         return 1.1  # the timer's 1 s pause, plus a timer-wheel slot of 80 ms at 100 Hz
@@ -35,25 +36,25 @@ def kernel_late_s(lease_s: float) -> float:
 
 
 def grace_s(lease_s: float) -> float:
-    """Return how long after the end of the peer's lease its addresses are certainly gone, s."""
+    """Return how long after the end of the peer's lease its addresses are certainly gone, in seconds."""
     return kernel_late_s(lease_s) + RENEWAL_LATE_S
 
 
 class Role(IntEnum):
-    """A gateway's role. *Standalone* gateways have no core at all."""
+    """A gateway's role in a cluster. A standalone gateway has neither role."""
 
     PASSIVE = 1
     ACTIVE = 2
 
 
 class Phase(IntEnum):
-    """A gateway's state within its role; shown on the page, never sent."""
+    """A gateway's state within its role. It is shown on the web page, but never sent to the peer."""
 
     LISTENING = 1  #: just started: listens before its first claim
     FOLLOWING = 2  #: passive, and hears the active gateway
     SUSPECTING = 3  #: all paths silent, a probe round is under way
     HOLDING = 4  #: heartbeats are gone, but the peer's kernel still answers on the virtual IP
-    WAITING = 5  #: would claim, but a gate (blind port, maintenance, references) postpones it
+    WAITING = 5  #: postpones its claim because of maintenance, unreachable references, or a port without evidence
     LEADING = 6  #: active, and serves the addresses
 
 
@@ -77,8 +78,8 @@ class HandoverReason(IntEnum):
     HEALTH = 2  #: the passive gateway is healthier
     STOP = 3  #: the active gateway's agent is about to stop
     MAINTENANCE = 4  #: the active gateway enters maintenance
-    RESTART = 5  #: not handed over: the active's agent is restarted, and its addresses stay leased meanwhile
-    PREFERRED = 6  #: the passive is the preferred gateway, and has been well for long enough
+    RESTART = 5  #: only the active gateway's agent restarts; the role and the addresses stay
+    PREFERRED = 6  #: the passive gateway is preferred, and has been healthy for long enough
 
 
 class ArbiterUse(IntEnum):
@@ -98,7 +99,7 @@ class ArbiterReply(IntEnum):
 
 
 class CauseKind(IntEnum):
-    """Kinds of health faults. Higher :data:`WEIGHTS` weigh more."""
+    """The kinds of health faults. :data:`WEIGHTS` gives the severity of each."""
 
     NO_CARRIER = 1
     UNSEEN = 2  #: the peer hears other hosts on the port, but not our virtual IP
@@ -112,7 +113,7 @@ class CauseKind(IntEnum):
     NO_UPLINK = 10  #: a test packet from the guests' network fails here, and not on the peer
 
 
-#: How much a cause weighs when two gateways' health is compared.
+#: The severity of each kind of fault, used to compare the health of the two gateways.
 WEIGHTS = {
     CauseKind.REFUSED: 100,
     CauseKind.NO_CARRIER: 100,
@@ -128,7 +129,7 @@ WEIGHTS = {
 
 
 class Cause(NamedTuple):
-    """One health fault; ``port`` is the index of the virtual-IP port, or check, concerned, or 0."""
+    """One health fault. ``port`` is the index of the affected port or health check, or 0 if there is none."""
 
     kind: CauseKind
     port: int = 0
@@ -149,20 +150,20 @@ class Term:
 
 
 NO_TERM = Term(0, "")
-#: The highest counter: eight bytes on the wire and SQLite's and PostgreSQL's integers can hold twice as much.
+#: The highest term counter; it fits into a signed 64-bit integer in heartbeats, SQLite and PostgreSQL.
 MAX_TERM = 2**62
 
 
 class PortReport(NamedTuple):
     """The state of one virtual-IP port, as sent in heartbeats. The order of the fields is that of the bits on the wire.
 
-    :param mac: the port's MAC, six bytes; an ARP answer speaks for the peer only if it comes from here.
-    :param strangers: frames of others than the two gateways were heard here lately.
+    :param mac: the port's MAC, six bytes. An ARP answer counts as the peer's only if it comes from this MAC.
+    :param strangers: hosts other than the two gateways were recently heard on this port.
     :param peer_seen: heartbeats of the peer are heard here.
-    :param unseen: the active's virtual IP does not answer here although strangers are heard.
-    :param answered: it has answered here in this gateway's present time as the passive one.
+    :param unseen: the virtual IP does not answer on this port, although other hosts are heard.
+    :param answered: the virtual IP has answered on this port since this gateway became passive.
     :param replies: the first of the watched addresses answers a ping or a connection here.
-    :param mute: a shared address did, and now answers ARP only.
+    :param mute: a shared address that used to answer pings now answers only ARP.
     """
 
     mac: bytes
@@ -188,16 +189,16 @@ class PortInfo(Protocol):
 class Heartbeat:
     """The authenticated content of one heartbeat.
 
-    :param listening: still in its start-up delay.
+    :param listening: the sender is still in its start-up delay.
     :param forwards: its kernel forwards IPv4 on all ports with shared networks.
-    :param served: demonstrably served clients since it lost sight of the peer.
-    :param synchronous: what it writes is confirmed by both gateways.
+    :param served: the sender is known to have served guests since it lost contact with its peer.
+    :param synchronous: the sender's writes are confirmed by both gateways.
     :param spread: this heartbeat goes over half of the paths, the next one over the others.
-    :param lease_left_ms: how long the kernel would keep the addresses from now, ms; in the offer and the shutdown
-        notice of a restart until when the agent means to be back.
+    :param lease_left_ms: the remaining lease of the addresses, in milliseconds. In the messages that announce a
+        restart, it is the time until the agent expects to be back.
     :param position: 0 if its data may be older than the peer's, else 1.
     :param revision: revision of the cluster settings in force.
-    :param arbiter: how it uses an arbiter.
+    :param arbiter: whether the sender uses an arbiter, and whether the arbiter is required.
     """
 
     kind: MessageType
@@ -227,12 +228,12 @@ class Timing:
     probe_spacing_s: float = 0.006
     lease_s: float = 2.0
     boot_hold_s: float = 3.0
-    #: how much longer a gateway that starts alone listens if its data may be older; NEVER: forever
+    #: Extra seconds that a gateway with possibly outdated data waits for its peer at start; NEVER means forever.
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
-    #: Silence on all paths that starts a probe round. It may come early: it costs five small packets, and any answer
-    #: ends it.
+    #: A probe round starts after this many seconds of silence on all paths.
+    #: A needless round is cheap: it costs five small packets, and any answer ends it.
     suspect_s: float = field(init=False)
     renew_s: float = field(init=False)  #: period of lease renewals
     path_down_s: float = field(init=False)  #: silence after which one path is shown as down while others work
@@ -258,7 +259,7 @@ class Timing:
 
 @dataclass(frozen=True)
 class Path:
-    """One pair of addresses (or, for kind ``ethernet``, one port) over which heartbeats go.
+    """One route for heartbeats: a pair of IP addresses, or a single port for raw Ethernet heartbeats.
 
     :param port: name of this gateway's port under the path.
     :param direct: losing the port's carrier is itself a sign that the peer may be gone.
@@ -276,13 +277,17 @@ class Plan:
 
     :param peer: node id of the peer, or "" in a cluster of one.
     :param ports: names of the virtual-IP ports; their order is the same on both gateways.
-    :param further_ports: ports with shared addresses for which a heartbeat has no room. Causes count on through them.
-    :param addresses: the virtual IPs on each port, as people read them.
+    :param further_ports: ports with shared addresses that do not fit into a heartbeat. In health faults, their indexes
+        follow those of ``ports``.
+    :param addresses: the virtual IPs on each port, as text for display.
     :param peer_macs: the peer's MAC on each port as it was last known, or b"".
-    :param data: the database is shared, too; ``synchronous``: its commits are to wait for the peer.
-    :param services: services, hooks or the like follow the role; ``checks``: the host's checks that may move it.
+    :param data: whether the database is shared.
+    :param synchronous: whether commits wait for the peer.
+    :param services: whether services or hooks are started and stopped with the active role.
+    :param checks: the names of the host application's health checks that may cause a failover.
     :param arbiter: how an arbiter is used.
-    :param preferred: the node that gets the role back, ``preferred_delay_s`` after it is well again; "": none.
+    :param preferred: the node id of the preferred gateway, or "" if there is none. It gets the active role back after
+        being healthy for ``preferred_delay_s``.
     """
 
     node: str
@@ -308,17 +313,18 @@ class Plan:
 class Start:
     """The initial conditions of the decision core when the agent starts.
 
-    :param hold_s: how long to listen before the first claim, s.
-    :param next_term: the first counter that was reserved on disk for this run.
-    :param reserved_to: the last one.
-    :param adopt: the term to go on with: same machine boot, addresses still leased.
-    :param adopt_until: boot time at which that lease ends, s.
+    :param hold_s: how long to listen before the first claim, in seconds.
+    :param next_term: the first term counter that was reserved on disk for this run.
+    :param reserved_to: the last term counter that was reserved.
+    :param adopt: the term to resume, if only the agent was restarted and the addresses are still leased.
+    :param adopt_until: when that lease ends, in seconds on the boot clock.
     :param asked: an operator requested that term.
     :param claim: become active at once (this gateway has just created the cluster).
-    :param maintenance: it was in maintenance.
-    :param followed: the peer was the one that wrote last, as far as this one knows.
+    :param maintenance: this gateway was in maintenance when its agent stopped.
+    :param followed: the peer was the last to write to the database, as far as this gateway knows.
     :param behind: this gateway's data may be older than the peer's.
-    :param degraded_since: since when this gateway's writes are confirmed by nobody else, boot time in s, or None.
+    :param degraded_since: since when the peer has not confirmed this gateway's writes, in seconds on the boot clock, or
+        None.
     """
 
     hold_s: float

@@ -28,33 +28,35 @@ from .tables import TieBreakInfo, Verdict
 if TYPE_CHECKING:
     from .core import Core
 
-#: Interval of the regular probes of the virtual IPs, s (hard case ``dead_lan``).
+#: Interval of the regular probes of the virtual IPs, in seconds (hard case ``dead_lan``).
 PROBE_INTERVAL_S = 0.5
-#: Probe interval in a hold, s. ARP inspection disables a port at 15 packets a second (hard case ``announcements``). The
-#: second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/how-it-works.md).
+#: Seconds between probes while waiting for the peer's lease to end.
+#: Probes are rare, because ARP inspection disables a port at 15 packets a second (hard case ``announcements``).
+#: The second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/how-it-works.md).
 HOLD_PROBE_INTERVAL_S = 0.5
 #: Probe rate while waiting. Each probe is one frame per address.
 WAIT_PROBES_PER_S = 5
-#: Probe interval while the peer's kernel is about to end the lease, s.
+#: Probe interval while the peer's kernel is about to end the lease, in seconds.
 EXPIRY_PROBE_INTERVAL_S = 0.045
-#: Most leases are gone this long after their end, s. Probing then slows down, to stay below 50 frames a second.
+#: The kernel has usually removed an address this many seconds after its lease ended.
+#: Probing then slows down, to stay below 50 frames a second.
 OVERDUE_S = 0.55
 OVERDUE_PROBE_INTERVAL_S = 0.075
-#: An address that answered this shortly before a hold counts as seen in it, s.
+#: A probe answer up to this many seconds before the wait for the peer's lease counts as part of that wait.
 HOLD_LOOKBACK_S = 1.0
-#: Probe interval while the peer's machine may only be stalled, s.
+#: Probe interval while the peer's machine may only be stalled, in seconds.
 STALL_PROBE_INTERVAL_S = 0.2
-#: Bounds of the wait for the answer to a round's last probe, s.
+#: Bounds of the wait for the answer to a round's last probe, in seconds.
 MIN_LAST_PROBE_TIMEOUT_S = 0.005
 MAX_LAST_PROBE_TIMEOUT_S = 0.1
-#: After this many leases without a sign of the peer, maintenance or a blind port no longer blocks a claim
-#: (hard case ``gates``).
+#: After this many leases of silence, maintenance or missing evidence no longer blocks a claim (hard case ``gates``).
 GATE_LEASES = 3
-#: Wait for the winner of a tie between two passive gateways, s. Its kernel may refuse the addresses.
+#: Seconds to wait for the tie-break winner to become active; its kernel may refuse the addresses.
 TIE_TIMEOUT_S = 2.0
-#: A probe round that is evaluated this late is repeated, s: our own port may have recovered meanwhile.
+#: A probe round evaluated this many seconds late is repeated, because our own port may have recovered meanwhile.
 MAX_EVALUATION_DELAY_S = 0.1
-#: On a port that has carried heartbeats, ARP answers alone hold for this many leases (hard case ``forged_hold``).
+#: ARP replies without heartbeats delay a takeover by at most this many leases (hard case ``forged_hold``).
+#: The limit applies only on a port that has carried heartbeats.
 ARP_ALONE_LEASES = 2
 ONLY_ARP_REASON = Sentence("the virtual IP answered for two leases, but no authenticated heartbeat arrived")
 CLONE_REASON = Sentence("another machine with this gateway's identity is running and could also take over")
@@ -66,8 +68,8 @@ class ProbeRound:
 
     reason: str
     started: float
-    sure: bool = False  #: a lost carrier or a shutdown notice rules out a stall
-    heard: bool = False  #: the peer reports no addresses; the probes check its kernel
+    sure: bool = False  #: the peer is not merely stalled: a carrier was lost, or it sent a shutdown notice
+    heard: bool = False  #: the peer's agent reports no addresses, and the probes check whether its kernel agrees
     repeated: bool = False  #: a repetition, because the first round was evaluated late
     waits: bool = False  #: the round waits for the arbiter's reply
     sent: int = 0
@@ -76,7 +78,7 @@ class ProbeRound:
 
 @dataclass
 class LeaseWait:
-    """A hold: the peer's heartbeats have stopped, but its kernel still answers for the addresses."""
+    """The wait for the peer's lease to end: its heartbeats have stopped, but its kernel still answers ARP."""
 
     since: float
     expiry: float
@@ -87,8 +89,8 @@ class LeaseWait:
 class Passive:
     """The behaviour of a passive gateway.
 
-    :param listen_until: end of the start-up delay, boot time in s.
-    :param adopting: the term to go on with, if this agent was restarted within its lease.
+    :param listen_until: end of the start-up delay, in seconds on the boot clock.
+    :param adopting: the term to resume, if this agent was restarted before its lease expired.
     """
 
     def __init__(self, core: Core, listen_until: float, adopting: Term | None) -> None:
@@ -99,16 +101,16 @@ class Passive:
         self.hold: LeaseWait | None = None
         self.next_probe = core.began
         self.peer_lease_until = core.began
-        #: since when both are passive and past their start-up delay, boot time in s
+        #: since when both are passive and past their start-up delay, in seconds on the boot clock
         self.peer_passive_since: float | None = None
         self.granted: Heartbeat | None = None
         self.yield_until = self.ready_until = self.wait_until = -NEVER
-        self.probe_listener_at = -NEVER  #: when a listening peer's kernel is probed again
+        self.probe_listener_at = -NEVER  #: when to probe the kernel of a peer in its start-up delay again
         self.wait_logged = False  #: the current wait is in the event log
         self.settled = False  #: this gateway's start-up delay is over, or it has been active
 
     def deadline(self) -> float:
-        """Return when the next probe, the end of a probe round step, or a suspicion is due, s."""
+        """Return the boot-clock time of the next probe, the next step of a probe round, or the silence timeout."""
         core = self.core
         if self.granted:
             return core.now
@@ -123,7 +125,7 @@ class Passive:
         return self.next_probe
 
     def listening_ends_at(self) -> float:
-        """Return when this gateway has listened long enough, boot time in s; NEVER if only the peer ends it.
+        """Return the boot-clock time at which the start-up delay ends; NEVER if only hearing the peer can end it.
 
         A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
         """
@@ -136,7 +138,7 @@ class Passive:
         core = self.core
         return (
             core.phase is Phase.LISTENING
-            and not self.settled  # a gateway also listens after a stall
+            and not self.settled  # the listening phase also follows a stall, and is no start-up delay then
             and core.start.followed
             and core.behind
             and bool(core.plan.peer)
@@ -298,7 +300,7 @@ class Passive:
             )
 
     def tie_timeout_s(self) -> float:
-        """Return how long the loser of a tie waits for the winner to claim."""
+        """Return how long the gateway that lost a tie-break waits for the winner to become active."""
         return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
 
     def begin_probing(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
@@ -362,7 +364,7 @@ class Passive:
         barred = False
         if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
             consent = core.arbiter.may_serve()
-            if consent is None:  # judged again on the reply; after a slow reply the probes are repeated
+            if consent is None:  # the probe round is evaluated again when the arbiter replies
                 self.probing = probing
                 probing.waits = True
                 probing.repeated = False
@@ -467,7 +469,7 @@ class Passive:
             core.takeover.release()
 
     def on_arbiter_reply(self) -> None:
-        """Resume the probe round or hold that waited for the arbiter."""
+        """Continue the takeover decision that was waiting for the arbiter's reply."""
         if self.probing:
             self.probing.waits = False
         if self.hold:
@@ -501,7 +503,7 @@ class Passive:
         )
         if alone and may_claim and core.arbiter.may_serve():
             self.hold = None
-            # Not out_of_hold: a guest could undo every failover with forged answers.
+            # ``out_of_hold`` is not set, because a guest could then undo every failover with forged ARP replies.
             core.claim(
                 ONLY_ARP_REASON,
                 (
@@ -511,7 +513,8 @@ class Passive:
             )
             return
         silent = all(port.unanswered >= questions for port in readable)
-        # Silence shows the lease's end only on a port that saw an answer in this hold and has kept its carrier since.
+        # Silence proves that the lease has ended only on a port that had an answer during this wait.
+        # That port must also have kept its carrier since the answer.
         answered = any(
             (port.answered_at or -NEVER) > max(hold.since - HOLD_LOOKBACK_S, port.carrier_since) for port in readable
         )
@@ -602,7 +605,7 @@ class Passive:
         return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
 
     def _are_arp_replies_suspect(self) -> bool:
-        """Return whether ARP answers are suspect: heartbeats used to work here, or the peer's MAC is unknown."""
+        """Return whether ARP replies may be forged: the port used to carry heartbeats, or the peer's MAC is unknown."""
         core = self.core
         heartbeats_had_worked = any(port.both_ways_at is not None for port in core.ports.values())
         return heartbeats_had_worked or not all(core.peer_mac(name) for name in core.ports)
@@ -656,8 +659,8 @@ class Passive:
     def is_address_unseen(self, port: PortEvidence) -> bool:
         """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
 
-        A lossy network drops several probes in a row, but still passes heartbeats. If the peer hears this port, the
-        port may be deaf itself, so it must have heard another host since.
+        More unanswered probes are required while heartbeats arrive, because the network may only be lossy. If the peer
+        hears this port, the port itself may have stopped receiving, so it must have heard another host since.
         """
         if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
             return False

@@ -10,7 +10,7 @@ from .model import HandoverReason
 
 CREATED = Sentence("it created the cluster")
 ALONE = Sentence("it was the only gateway in the cluster")
-#: The reason if only the agent was down, and the kernel kept the virtual IPs meanwhile.
+#: The reason shown when only the agent was down, and the kernel kept the virtual IPs meanwhile.
 RESUMED = Sentence("its agent was restarted while its lease was still valid")
 REQUESTED = Sentence("an operator requested a failover")
 #: Why a gateway handed its role over.
@@ -50,4 +50,4 @@ def is_due_to(event_text: str, *reasons: Sentence) -> bool:
     why = event_text.values.get("why") if isinstance(event_text, Sentence) else None
     if isinstance(why, Sentence):
         return any(why.key == reason.key for reason in reasons)
-    return event_text.endswith(reasons)  # version 0.1.0 stored no keys
+    return event_text.endswith(reasons)  # events of version 0.1.0 have only a text, so compare the text

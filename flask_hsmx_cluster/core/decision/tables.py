@@ -18,12 +18,15 @@ class Verdict(Enum):
     CLAIM = "claim"
     HOLD = "hold"
     WAIT = "wait"
-    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim without proof: gates only postpone a claim
+    CLAIM_UNCONFIRMED = "claim_unconfirmed"  #: claim without proof, because the peer has been silent for too long
 
 
-#: All heartbeats are gone, a full probe round was unanswered; each case fits one row. None: it does not matter. (an
-#: answer from the peer on some port, a clone of this gateway is heard, silence on a readable port, a gate is closed, no
-#: sign of the peer for three leases) -> verdict
+#: The verdict when all heartbeats are gone and a full probe round was unanswered.
+#: Each case matches exactly one row, and None matches any value.
+#: Columns 1 and 2 say whether the peer answered on some port, and whether a clone of this gateway is heard.
+#: Column 3 says whether a port that could hear the peer is silent.
+#: Column 4 says whether maintenance or unreachable reference addresses postpone a claim.
+#: Column 5 says whether the peer has been silent for three leases.
 SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | None, bool | None], Verdict], ...] = (
     # The peer is alive and renews the address: only the heartbeat links are broken.
     ((True, None, None, None, None), Verdict.HOLD),
@@ -44,10 +47,10 @@ def judge_silence(
 ) -> Verdict:
     """Return what to do when all heartbeats are gone and a full probe round stayed unanswered.
 
-    :param readings: what each virtual-IP port says; evidence is per port, the role is per node.
-    :param gated: maintenance, or none of the reference addresses can be reached.
+    :param readings: the probe result of each virtual-IP port.
+    :param gated: this gateway is in maintenance, or reaches none of the reference addresses.
     :param clone: another machine with this gateway's identity is alive.
-    :param no_sign: nothing was heard of the peer for so long that gates open.
+    :param no_sign: the peer has been silent for so long that ``gated`` no longer blocks a claim.
     """
     observations = (Reading.ANSWERED in readings, clone, Reading.SILENT in readings, gated, no_sign)
     for pattern, verdict in SILENCE_TABLE:
@@ -56,7 +59,7 @@ def judge_silence(
     raise AssertionError("the table covers every case")  # pragma: no cover - a test proves it
 
 
-#: Whether a gateway that does not hear its peer may stay active, or claim: (reply, arbiter is required) -> allowed
+#: Maps (the arbiter's reply, whether the arbiter is required) to whether a gateway may serve without its peer.
 ALONE_TABLE: tuple[tuple[tuple[ArbiterReply, bool | None], bool], ...] = (
     ((ArbiterReply.GRANTED, None), True),
     ((ArbiterReply.DENIED, None), False),  # the peer holds the grant: it serves, or is about to
@@ -117,7 +120,7 @@ def required_probe_count(lost: float, least: int) -> int:
     """Return how many consecutive unanswered probes count as silence.
 
     :param lost: the share of frames lost in each direction.
-    :param least: the number without loss.
+    :param least: the number of probes required on a network without loss.
     """
     count = least
     unanswered = 1 - (1 - lost) ** 2
@@ -148,9 +151,9 @@ def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
 
 
 def outranks_listening_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
-    """Return whether a passive gateway claims although the peer, which has just started, listens still.
+    """Return whether a passive gateway claims the role although its peer is still in the start-up delay.
 
-    A listening peer cannot claim yet, so waiting prolongs the outage. Only a fitter peer is waited for.
+    A starting peer cannot claim yet, so waiting prolongs the outage. This gateway waits only for a better suited peer.
     """
     return _fitness_rank(mine) >= _fitness_rank(theirs)
 
@@ -210,7 +213,7 @@ def _describe_cause(kind: CauseKind, name: str) -> str:
 def describe_causes(causes: Collection[Cause], plan: Plan | None = None) -> str:
     """Return faults as text for people.
 
-    :param plan: has the names of ports and checks.
+    :param plan: supplies the names of ports and health checks.
     """
 
     def describe(cause: Cause) -> str:

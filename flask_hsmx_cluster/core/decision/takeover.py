@@ -19,17 +19,17 @@ from .model import MAX_TERM, NEVER, HandoverReason, Term
 if TYPE_CHECKING:
     from .core import Core
 
-#: Timeouts of the steps, s.
+#: Timeouts of the steps of a takeover or handover, in seconds.
 PROMOTE_TIMEOUT_S = 0.1
 YIELD_TIMEOUT_S = 0.2
 SERVICES_TIMEOUT_S = 1.0
-#: Terms reserved on disk at a time, and the remainder at which more are reserved.
+#: How many term counters are reserved on disk at a time, and how few may remain before more are reserved.
 TERM_BLOCK = 10
 TERMS_LOW = 5
 
 
 class State(Enum):
-    """The step that is waiting for its worker."""
+    """The step of a takeover or handover that is waiting for a worker process to reply."""
 
     IDLE = auto()
     PROMOTING_DATABASE = auto()
@@ -39,7 +39,7 @@ class State(Enum):
 
 
 class Takeover:
-    """The state machine that orders database, services and addresses."""
+    """The state machine that switches the database, the services and the addresses in the right order."""
 
     def __init__(self, core: Core) -> None:
         self.core = core
@@ -67,7 +67,8 @@ class Takeover:
 
     def _prepare_services(self) -> None:
         core = self.core
-        if core.plan.services and core.term != core.start.adopt:  # adopted addresses are still leased: do not wait
+        # A resumed term does not wait for services, because its addresses are still leased.
+        if core.plan.services and core.term != core.start.adopt:
             self._enter_state(State.PREPARING_SERVICES, self.services_timeout_s())
             core.emit(events.PrepareServices(core.term))
         else:
@@ -82,7 +83,7 @@ class Takeover:
     # Handing over ---------------------------------------------------------------------------------------
 
     def hand_over(self, why: str) -> None:
-        """Start a handover by stopping the services. The peer has reported that it is ready, and may repeat that."""
+        """Start a handover by stopping the services, once the peer is ready. The peer may say so repeatedly."""
         if self.state is State.RETIRING_SERVICES:
             return
         if self.core.plan.services:
@@ -101,7 +102,7 @@ class Takeover:
             self._finish_handover(True, "")
 
     def _is_planned(self) -> bool:
-        """Return whether the handover is abandoned if the peer lacks a write."""
+        """Return whether this is a planned handover, which is aborted if the peer lacks a write."""
         handover = self.core.active.handover
         urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
         return handover is not None and not handover.forced and handover.motive not in urgent
@@ -134,7 +135,7 @@ class Takeover:
     # Answers and timeouts -------------------------------------------------------------------------------
 
     def on_database_promoted(self, event: events.DataPromoted) -> None:
-        """Record the result, even a late one. The takeover continues after a failure, too."""
+        """Record the result of promoting the database, even if it is late. The takeover continues after a failure."""
         core = self.core
         if event.ok:
             core.data.writable = core.term == event.term and core.is_active()
@@ -211,7 +212,7 @@ class Takeover:
         return self.state is State.YIELDING_DATABASE
 
     def renews_write_lease(self) -> bool:
-        """Return False once the write lease is being yielded, or has been extended for a restart."""
+        """Return whether the write lease is still renewed: not during a handover, nor once extended for a restart."""
         return self.core.plan.data and not self.yielding and not self.core.restart.agreed
 
 

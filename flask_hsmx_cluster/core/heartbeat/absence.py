@@ -22,7 +22,7 @@ from ..linux.clock import machine_boot_id
 if TYPE_CHECKING:
     from ..decision.core import Core
 
-#: A peer that was silent before is not expected to boot, wait for this gateway and serve within this time, s.
+#: After a pause of up to this many seconds, a peer that was already silent is assumed not to have served.
 MAX_PAUSE_S = 60.0
 
 
@@ -31,7 +31,7 @@ class _Record:
     """The state that survives a restart of the agent.
 
     :param in_doubt: the peer may have served, and has not been heard since.
-    :param alone_at: boot time, s, at which this gateway last served beside a silent peer.
+    :param alone_at: when this gateway last served while its peer was silent, in seconds on the boot clock.
     """
 
     boot_id: str
@@ -53,7 +53,7 @@ class AbsenceTracker:
         self._term: Term | None = None
 
     def begin(self, start: Start, now: float) -> None:
-        """Decide whether the time before this agent's start was an absence."""
+        """Decide whether the peer may have served guests before this agent started."""
         self._record = self._load_record()
         self._term = start.adopt
         uninterrupted = start.claim or start.adopt is not None or self._paused_briefly(now)
@@ -103,6 +103,6 @@ class AbsenceTracker:
             return
         self._record = _Record(self._boot_id, in_doubt, alone_at)
         new = self._path.with_suffix(".new")
-        with contextlib.suppress(OSError):  # storing the term fails too, and that failure is reported
+        with contextlib.suppress(OSError):  # if this write fails, storing the term fails too and reports the problem
             new.write_text(json.dumps(asdict(self._record)))
             new.replace(self._path)

@@ -13,12 +13,13 @@ from ..linux.ports import Port, forwards
 from . import topology
 from .topology import Membership
 
-#: Frames per batch, and the interval between batches, s: after a takeover (a batch takes 2 ms), and for repetitions.
+#: Frames per batch and seconds between batches, first for a takeover and then for repeated announcements.
+#: Sending one batch takes 2 ms.
 BATCH_SIZE = 250
 BATCH_INTERVAL_S = 0.001
 REPEAT_BATCH_SIZE = 20
 REPEAT_BATCH_INTERVAL_S = 0.02
-#: Retry interval while the send queue is full, s.
+#: Retry interval while the send queue is full, in seconds.
 QUEUE_FULL_RETRY_S = 0.005
 
 
@@ -26,10 +27,10 @@ QUEUE_FULL_RETRY_S = 0.005
 class PortFrames:
     """The frames of one port.
 
-    :param addresses: for each virtual IP and network its frames.
-    :param probes: ask for the addresses by which the port is watched.
-    :param references: ask for the reference addresses.
-    :param aliases: for each IP alias its frames.
+    :param addresses: the frames of each virtual IP and network address.
+    :param probes: the probe frames for the addresses that are watched on this port.
+    :param references: the probe frames for the reference addresses.
+    :param aliases: the frames of each IP alias.
     """
 
     addresses: list[Frames] = field(default_factory=list)
@@ -101,7 +102,7 @@ class _FrameRequestFactory:
 
 
 class Sender(Protocol):
-    """Sends frames on ports; False where a port's queue is full."""
+    """Sends frames on ports. Sending returns False if the port's queue is full."""
 
     def send(self, port: str, frame: bytes) -> bool: ...
 
@@ -120,16 +121,16 @@ class Announcer:
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._batch_size = BATCH_SIZE
         self._interval_s = BATCH_INTERVAL_S
-        self.due = NEVER  #: when the next batch is due, boot time in s
+        self.due = NEVER  #: when the next batch is due, in seconds on the boot clock
 
     def announce(
         self, frames: Mapping[str, PortFrames], neighbours: Mapping[str, Sequence[bytes]], again: bool, now: float
     ) -> None:
-        """Announce virtual IPs and networks now, and aliases from now on.
+        """Announce virtual IPs and networks at once, and queue the aliases to be announced in batches.
 
-        :param frames: by port.
+        :param frames: the prepared frames of each port.
         :param neighbours: MACs that also get a unicast frame, by port.
-        :param again: a repetition, in which aliases are sent more slowly.
+        :param again: whether this is a repeated announcement, in which aliases are sent more slowly.
         """
         for port, port_frames in frames.items():
             for built in port_frames.addresses:

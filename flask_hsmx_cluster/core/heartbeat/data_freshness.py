@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from ..decision.core import Core
     from ..store.background_writer import StoreWriter
 
-#: Interval of recording that this gateway is in sync, s.
+#: Interval of recording that this gateway is in sync, in seconds.
 IN_SYNC_WRITE_INTERVAL_S = 60.0
 
 
@@ -37,7 +37,8 @@ class FreshnessTracker:
     def tick(self, core: Core, degraded_since: float | None, now: float) -> None:
         """Store the freshness if it has changed.
 
-        :param degraded_since: since when an active gateway confirms its writes alone, boot time in s, or None.
+        :param degraded_since: since when an active gateway confirms its writes alone, in seconds on the boot clock, or
+            None.
         """
         if not core.plan.data and self.known == UNSHARED:
             return
@@ -72,7 +73,7 @@ def compute_freshness(
 
 
 def boot_time_of(wall: str, now: float) -> float | None:
-    """Return the boot time, s, of a moment of the wall clock; None if there is none. For display only."""
+    """Convert a wall-clock time to seconds on the boot clock, for display only. Return None without a valid time."""
     if not wall:
         return None
     try:

@@ -61,13 +61,13 @@ MAX_SIZE = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _P
 MIN_SIZE = _HEADER.size + _BODY.size + _MAC_SIZE
 #: Send times kept per path to measure round trips.
 _RTT_RING = 64
-#: A longer round trip counts as a stall, s.
+#: A round trip of more than this many seconds counts as a stall.
 _MAX_RTT_S = 0.25
-#: The same content within this time is one message that came over several paths, s. Probes are further apart.
+#: Identical content within this many seconds counts as one message that arrived over several paths.
 _DUPLICATE_WINDOW_S = 0.002
 _EVICTION_MAGIC = b"HXD"
 _EVICTION = struct.Struct("!3sB8s8s")
-#: Least time between eviction notices on a path, s: replayed heartbeats must not make us flood the network.
+#: Least time between eviction notices on a path, in seconds: replayed heartbeats must not make us flood the network.
 EVICTION_INTERVAL_S = 1.0
 
 
@@ -82,7 +82,7 @@ class DropReason(Enum):
     STRANGER = "refused_stranger"
     CLONE = "refused_clone"
     REPLAY = "refused_replay"
-    UNPROVEN = "refused_unproven"  #: a new incarnation that has not answered our challenge yet
+    UNPROVEN = "refused_unproven"  #: a newly started agent has not answered our challenge yet
 
 
 @dataclass(slots=True)
@@ -91,18 +91,18 @@ class Received:
 
     beat: Heartbeat
     rtt_s: float | None
-    #: send time of our message that the peer echoes, boot time in s, if it is still known
+    #: When we sent the message that the peer echoes, in seconds on the boot clock; None if unknown.
     echo_at: float | None = None
-    #: this or a later message already arrived on another path, so it only proves that its path works
+    #: True if this or a later message already arrived on another path; it then proves only that its path works.
     stale: bool = False
 
 
 @dataclass(frozen=True)
 class Clone:
-    """A signed datagram with our own node id and another incarnation.
+    """A signed datagram that has our own node id, but comes from another run of the agent.
 
     :param challenge: its challenge, which we answer to prove that we are alive.
-    :param proven: it answers our own present challenge: another machine is alive, and this is no replay.
+    :param proven: whether the datagram answers our current challenge, which proves a live clone and not a replay.
     """
 
     challenge: bytes
@@ -135,7 +135,7 @@ def is_signed(data: bytes, key: bytes) -> bool:
 
 
 def parse_origin(data: bytes) -> tuple[int, bytes, bytes] | None:
-    """Return a heartbeat's unverified key id, cluster and incarnation; None for other data."""
+    """Return a heartbeat's unverified key id, cluster id and agent run id; None if the data is no heartbeat."""
     if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
         return None
     _magic, _version, key_id, cluster, _sender, incarnation, *_rest = _HEADER.unpack_from(data)
@@ -150,11 +150,11 @@ def path_tag(kind: str, port_index: int = 0) -> int:
 class Codec:
     """Signs outgoing heartbeats, and verifies incoming ones.
 
-    :param cluster: 8 bytes that tell clusters apart, in the clear.
+    :param cluster: the 8-byte cluster id, which is sent unencrypted.
     :param node: own node id, 16 bytes.
-    :param peer: the other gateway's, 16 bytes, or b"" while there is none.
-    :param keys: key id to 32-byte secret; ``signing`` names the one that signs, all verify.
-    :param incarnation: 8 random bytes of this agent start.
+    :param peer: the peer's node id, 16 bytes, or b"" while there is no peer.
+    :param keys: the 32-byte secrets by key id. All of them verify, and ``signing`` names the key that signs.
+    :param incarnation: 8 random bytes that identify this run of the agent.
     :param challenges: draws 8 random bytes.
     """
 
@@ -187,7 +187,7 @@ class Codec:
     def encode(self, beat: Heartbeat, tag: int, now: float, response: bytes | None = None) -> bytes:
         """Return the datagram for one path.
 
-        :param response: the challenge to answer, if it is not the peer's but a clone's.
+        :param response: a clone's challenge to answer, in place of the peer's challenge.
         """
         path = self._paths[tag]
         self._counter += 1
@@ -218,7 +218,7 @@ class Codec:
         return data + _compute_signature(self.keys[self.signing], data)
 
     def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
-        """Check a datagram that came in on a path. Whatever is refused changes nothing but a counter."""
+        """Verify and decode a datagram that arrived on a path. A refused datagram only increments a drop counter."""
         result = self._verify_datagram(data, tag, now)
         if isinstance(result, Received):
             self.counters["received"] += 1
@@ -289,7 +289,7 @@ class Codec:
         return False
 
     def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
-        """Check a clone's response. A correct one renews the challenge, so that it cannot be replayed."""
+        """Check a clone's response to our challenge. After a correct response, a new challenge prevents replays."""
         proven = own_path and response == self._challenge
         if proven:
             self._challenge = self._challenges.draw()
@@ -397,7 +397,7 @@ def _parse_body(body: bytes) -> Heartbeat | None:
             causes=faults,
             ports=reports,
         )
-    except KeyError:  # a kind, role or motive of a later version
+    except KeyError:  # the message has a type, role or handover reason from a later version
         return None
 
 
@@ -409,9 +409,9 @@ class EvictionNotice:
 
         "HXD" key_id cluster:8 incarnation:8 hmac:32
 
-    :param cluster: 8 bytes that tell clusters apart, in the clear.
+    :param cluster: the 8-byte cluster id, which is sent unencrypted.
     :param keys: the keys in force, key id to secret.
-    :param retired: those that the cluster had before.
+    :param retired: the keys that the cluster used before.
     """
 
     def __init__(self, cluster: bytes, keys: Mapping[int, bytes], retired: Mapping[int, bytes]) -> None:
@@ -421,10 +421,10 @@ class EvictionNotice:
         self._sent_at: dict[str, float] = {}
 
     def answer(self, heartbeat: bytes, path: str, now: float) -> bytes | None:
-        """Return the notice for a refused heartbeat; None unless its gateway was replaced.
+        """Return the eviction notice that answers a refused heartbeat; None unless the sender was replaced.
 
-        :param path: name of the path, or port, over which it came.
-        :param now: boot time, s.
+        :param path: the name of the path or port on which the heartbeat arrived.
+        :param now: the current time, in seconds on the boot clock.
         """
         if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
@@ -441,7 +441,7 @@ class EvictionNotice:
     def is_notice_for_us(self, data: bytes, incarnation: bytes) -> bool:
         """Return whether a refused datagram says that the cluster goes on without this gateway.
 
-        :param incarnation: of this run of the agent, 8 bytes.
+        :param incarnation: the 8 random bytes that identify this run of the agent.
         """
         if len(data) != _EVICTION.size + _MAC_SIZE:
             return False

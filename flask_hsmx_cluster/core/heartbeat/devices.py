@@ -21,10 +21,10 @@ from . import topology
 from .announcements import FrameCache
 from .topology import Membership
 
-#: Probes per port and second. ARP inspection disables a port at 15 packets a second, and the heartbeat loop sends
-#: probes too (hard case ``announcements``).
+#: The maximum number of probes per port and second.
+#: The heartbeat probes too, and ARP inspection disables a port at 15 packets a second (hard case ``announcements``).
 PROBES_PER_S = 10
-#: Timeout for the answer to the last probe, s.
+#: Timeout for the answer to the last probe, in seconds.
 LAST_ANSWER_TIMEOUT_S = 0.5
 
 
@@ -38,7 +38,7 @@ def ports_now() -> list[Port]:
 
 
 def describe_port(port: Port, shared: frozenset[str] = frozenset()) -> PortJson:
-    """Return a port as the control socket carries it, without the ``shared`` addresses."""
+    """Return a port's description for the control socket, leaving out the ``shared`` addresses."""
     own = [
         str(address.interface)
         for address in port.addresses
@@ -62,7 +62,7 @@ def get_mac_bytes(port: Port) -> bytes:
 
 
 def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> dict[str, Port]:
-    """Return the devices of virtual MACs, by port; they are made where they are missing."""
+    """Return the virtual-MAC device of each port, and create those that are missing."""
     macs = {
         name: topology.virtual_mac_of(membership.settings, name)
         for name in topology.watched_port_names(membership.settings)
@@ -81,7 +81,7 @@ def create_lease(
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
     wanted = topology.planned_addresses(settings)
-    # A copy of a shared address that a boot script added is not an own address.
+    # A shared address that a boot script added does not count as this gateway's own address.
     ours = {planned.address.ip for planned in wanted}
     ports = {
         name: replace(port, addresses=tuple(own for own in port.addresses if own.interface.ip not in ours))
@@ -99,7 +99,7 @@ def create_lease(
     for route in settings.routes:
         router_network = find_router_network(settings, route)
         if router_network is not None and (address := by_address.get(router_network[1].ip)) is not None:
-            # Beside an own address the router's network is on the port, not on the virtual MAC's device.
+            # If the port has its own address in the router's network, the route uses the port and not the virtual MAC.
             beside_own = address.interface != router_network[1]
             index = ports[address.port].index if beside_own else address.index
             routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
@@ -118,7 +118,7 @@ def remove_virtual_devices(keep: set[str]) -> None:
 
 
 def find_address_owners(cache: FrameCache, port: str, address: str, timeout_s: float) -> list[str]:
-    """Return the MACs that answer for an address on a port, as soon as there is one.
+    """Return the MACs that answer for an address on a port. Probing stops at the first answer.
 
     :raises NetworkError: there is no such port, or it cannot be probed.
     """
@@ -200,7 +200,7 @@ def _collect_answers(
 
 
 def probe_until_answered(wire: PortSocket, probe: bytes, address: str, timeout_s: float) -> set[str]:
-    """Return the MACs that answer for an address, as soon as there is one."""
+    """Probe an address until the first answer, and return the MACs that answered."""
     macs: set[str] = set()
     end = time.monotonic() + timeout_s
     while (left := end - time.monotonic()) > 0:

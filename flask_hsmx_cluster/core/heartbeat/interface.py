@@ -34,7 +34,8 @@ class HeartbeatService(Protocol):
     def fail_over(self, force: bool) -> FailoverResult:
         """Hand the active role over to the other gateway.
 
-        :raises RequestRefused: not possible now; the message says why. So do the next three methods.
+        :raises RequestRefused: a failover is not possible now, and the message says why. The next three methods raise
+            this error too.
         """
 
     def take_over(self, operator: str) -> None:
@@ -56,7 +57,7 @@ class HeartbeatService(Protocol):
         """
 
     def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-        """Return the MACs that answer for addresses, by port and address; it asks for a few a second.
+        """Return the MACs that answer for addresses, by port and address. Only a few addresses are probed per second.
 
         :param wanted: the addresses by port; a port that is not there is left out.
         :raises NetworkError: a port cannot be probed.
@@ -81,7 +82,7 @@ class HeartbeatService(Protocol):
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 
     def expect_settings(self) -> None:
-        """Note that the peer is about to apply new settings. Until then, its dead time is a whole lease."""
+        """Note that the peer is about to apply new settings. Meanwhile a takeover requires a whole lease of silence."""
 
     def restore_maintenance(self, left_s: float) -> None:
         """Resume a maintenance that a restart interrupted; called before the first :meth:`apply`."""

@@ -60,14 +60,14 @@ from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, Service
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 Client = DatabaseClient | ServicesClient | ArbiterClient
-#: The loop wakes at least this often, s.
+#: The loop sleeps for at most this many seconds.
 MAX_SLEEP_S = 0.5
 SLOW_TICK_INTERVAL_S = 1.0
-#: The slow tick may run this much earlier if the loop is awake anyway, s. Waking costs more than the tick.
+#: The once-a-second work may run this many seconds early if the loop is awake anyway, which saves a wake-up.
 SLOW_TICK_TOLERANCE_S = 0.2
-#: Ports are polled this often while none can probe a reference address, s.
+#: Seconds between checks of the ports while no port can probe a reference address.
 REFERENCE_CHECK_INTERVAL_S = 10.0
-#: A wall-clock step larger than this is reported to the scheduler, s.
+#: A wall-clock step of more than this many seconds is reported to the scheduler.
 CLOCK_STEP_S = 0.5
 _ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
@@ -78,7 +78,7 @@ class HeartbeatLoop:
     :param writer: writes to the node store in the background.
     :param term_memory: keeps the present term across a restart.
     :param clock_stepped: called on the loop's thread after a step of the wall clock; must not block.
-    :param link: the replicator; None if the database is not shared.
+    :param link: the connection to the replicator process; None if the database is not shared.
     :param synchronous: commits wait for the peer.
     """
 
@@ -121,7 +121,7 @@ class HeartbeatLoop:
         #: Called on a thread of its own when this gateway has been replaced in the cluster.
         self.withdraw: Callable[[], None] = lambda: None
         self._withdrawal: threading.Thread | None = None
-        #: While the loop sleeps: the role, and the wake-up time until which other threads may rely on it.
+        #: The role and the next wake-up time, which other threads may read while the loop sleeps.
         self._asleep: tuple[Role | None, float] = (None, 0.0)
 
     # For other threads ----------------------------------------------------------------------------------
@@ -182,7 +182,8 @@ class HeartbeatLoop:
     def _apply(self, membership: Membership) -> None:
         ports = {port.name: port for port in ports_now()}
         virtual = {vip.port for vip in membership.settings.virtual_ips}
-        missing = sorted(virtual - ports.keys())  # networks and aliases of a port that is missing can wait for it
+        # Only virtual IPs need their port now; networks and aliases can wait for a missing port.
+        missing = sorted(virtual - ports.keys())
         if missing:
             raise NetworkError(
                 Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
@@ -202,7 +203,7 @@ class HeartbeatLoop:
         if is_first and not membership.claim:
             self.call(
                 lambda: self._install_runtime(membership, ports, devices, lease)
-            )  # frames may come a little later
+            )  # the heartbeat starts before the frames are built
             frames = self._book.build(membership, ports)
         else:
             frames = self._book.build(membership, ports)
@@ -217,7 +218,7 @@ class HeartbeatLoop:
         self._request_role_change(events.TakeOverRequested(operator))
 
     def report_health(self, cause: Cause, bad: bool) -> None:
-        # Otherwise the report would change nothing.
+        # A good result changes nothing on a healthy gateway, so the loop is not woken for it.
         if bad or ((runtime := self._runtime) and runtime.core.health.causes):
             self.call(lambda: self._runtime.dispatch(events.HealthReport(cause, bad)) if self._runtime else None)
 
@@ -256,7 +257,7 @@ class HeartbeatLoop:
     # The loop -------------------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Run until :meth:`stop`. One thread only."""
+        """Run the heartbeat loop until :meth:`stop` is called. Only one thread may call this."""
         self._requests = RequestSocket()
         self._monitor = MonitorSocket()
         self._selector.register(self._monitor.fileno(), self._on_netlink)
@@ -383,7 +384,7 @@ class HeartbeatLoop:
         names = {*by_port, *reference_ports, *(path.ends.device for path in udp.values())}
         codec = topology.create_codec(
             membership, secrets.token_bytes(8)
-        )  # counters restart at 0, so the id must be new
+        )  # message counters restart at 0, so the codec needs a new random id
         advertiser = create_advertiser(membership.settings, ports, devices)
         if old is not None:
             advertiser.continue_from(old.advertiser, boot_time_s())
@@ -445,7 +446,7 @@ class HeartbeatLoop:
         if new.holds_addresses():
             new.remember_term(new.core.term)  # the new settings may have reset the term's ``asked`` flag
             new.perform([events.Renew(), events.Announce()])
-            new.reconcile()  # the kernel lists new addresses last
+            new.reconcile()  # restore the address order, because the kernel lists new addresses last
 
     def _build_start_conditions(self, membership: Membership, lease: AddressLease) -> Start:
         start = build_start_conditions(
@@ -464,14 +465,14 @@ class HeartbeatLoop:
         return start
 
     def _remaining_lease_s(self, lease: AddressLease) -> float:
-        """Return the remaining lease of virtual IPs and networks, s; 0 if there are none, or one has no lease.
+        """Return the remaining lease of virtual IPs and networks, in seconds; 0 if there are none, or one has no lease.
 
         Missing addresses are ignored: the kernel may have rejected them, and they are retried anyway.
         """
         lifetimes = {(address.device, address.address): address.valid_s for address in self._requests.addresses()}
         main_keys = [
             address.key for address in lease.addresses if not address.alias
-        ]  # the others are renewed less often
+        ]  # aliases are left out, because they are renewed less often
         return float(min((lifetimes[key] or 0 for key in main_keys if key in lifetimes), default=0))
 
     def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
@@ -621,7 +622,7 @@ class HeartbeatLoop:
         self._reapply_failed = text
 
     def _check_reference_ports(self, membership: Membership) -> None:
-        """Check whether a port has got an address in a reference's network, for example by DHCP."""
+        """Reapply the settings if a port has gained an address in a reference address's network, as by DHCP."""
         with contextlib.suppress(NetworkError, TimeoutError):  # retried later
             if topology.list_reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
                 self.call(self._mark_runtime_stale)

@@ -10,13 +10,13 @@ from ..decision.model import Heartbeat, Phase, Role
 from ..health.proofs import Proof
 from ..i18n.sentence import Sentence, join_sentences
 
-#: The key of the proof that there is another gateway. Without it, nobody can force a failover.
+#: The key of the readiness check that a second gateway exists; no failover can be forced if this check fails.
 PEER = "peer"
-#: The key of the proof that the roles allow a failover.
+#: The key of the readiness check that the roles allow a failover.
 ROLES = "roles"
-#: The key of the proof that the passive gateway reports no fault.
+#: The key of the readiness check that the passive gateway reports no fault.
 HEALTH = "health"
-#: Heartbeats over a guest network may pause this long beyond their timeout, s.
+#: Heartbeats over a guest network may pause this many seconds beyond their timeout.
 GUEST_LINK_GRACE_S = 2.0
 
 
@@ -76,7 +76,7 @@ def _build_health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
 def _check_guest_links(core: Core, now: float) -> Iterator[Proof]:
     """Yield an outdated readiness check for each guest network that has stopped carrying heartbeats.
 
-    Either gateway may be in the wrong VLAN. A switch that has always isolated them is no sign of that.
+    One of the gateways may have been moved to the wrong VLAN. A network that never carried heartbeats is not reported.
     """
     max_age_s = core.plan.timing.path_down_s + GUEST_LINK_GRACE_S
     for port in core.plan.ports:

@@ -26,13 +26,13 @@ from .runtime import NodeRuntime
 MAX_PER_PORT = 4
 #: An address that has never answered is pinged once in this many ticks: a firewall may log each packet.
 CLOSED_PORT_INTERVAL_TICKS = 30
-#: After an isolated miss, pings count as lossy for this many ticks. The heartbeats' loss rate varies too much for this.
+#: After a single lost ping, the network counts as lossy for this many ticks.
 LOSSY_TICKS = 60
 #: Routing checks per second, round robin.
 CHECKS_PER_TICK = 3
-#: At most this many unwatched ports without carrier are reported. A dead trunk must not fill the heartbeat's causes.
+#: At most this many ports without carrier are reported, so that a dead VLAN trunk cannot overfill the heartbeat.
 MAX_DEAD_PORTS = 6
-#: A cause names its port in one byte.
+#: A heartbeat stores the port index of a fault in one byte.
 MAX_PORT_INDEX = 255
 #: An address that only a default route leads to. Nothing is sent there.
 _OUTSIDE = IPv4Address("85.85.85.85").packed
@@ -85,7 +85,7 @@ class Pinger:
                 first[name] = target
                 if reports[name].replies:
                     self._has_answered.add(target)
-            # Where ARP has no answer either, the decision core has better evidence.
+            # If ARP probes are unanswered too, the decision core detects the fault itself.
             if core.role is Role.PASSIVE and reports[name].holds and core.ports[name].unanswered <= 1:
                 port = runtime.watched[name]
                 mac = port.virtual_mac if address.switched else reports[name].mac
@@ -115,8 +115,9 @@ class Pinger:
 class PortFault(NamedTuple):
     """A fault on a port.
 
-    :param certain: guests get no answer; otherwise it may be intended.
-    :param is_over: tells a gateway that has become passive whether the fault has ended; None if it cannot tell.
+    :param certain: whether guests certainly get no answer. If False, the condition may be intended.
+    :param is_over: a function that tells a now passive gateway whether the fault has ended; None if that cannot be
+        checked.
     """
 
     port: str
@@ -167,7 +168,7 @@ class Routing:
 
     @property
     def uplink(self) -> str:
-        """The port with shared addresses by which the default route leaves; "" if it is none of them."""
+        """The name of the port with shared addresses that carries the default route, or "" if there is no such port."""
         return self._uplinks.get(True, "")
 
     def tick(self, runtime: NodeRuntime) -> list[PortFault]:
@@ -289,7 +290,7 @@ class Routing:
 def _build_diversion_check(
     runtime: NodeRuntime, address: SharedAddress, guest: IPv4Address | IPv6Address
 ) -> Callable[[], bool] | None:
-    """Return a check for whether the rules and routes that may divert replies to a guest are gone."""
+    """Return a function that checks whether the rules and routes that may misroute replies to a guest are gone."""
     prefixlen = (address.network or address.interface.network).prefixlen
     is_suspect = partial(may_divert, runtime.requests, address.interface.ip, guest, prefixlen, address.index)
     return (lambda: not is_suspect()) if is_suspect() else None
@@ -331,7 +332,7 @@ class Reachability:
         #: For shared addresses, this gateway's own address in their network.
         self._sources: dict[SharedAddress, bytes] = {}
         self._lost_own: set[tuple[str, str]] = set()
-        #: The own addresses at the agent's start. Where their networks overlap a shared one, that is intended.
+        #: This gateway's own addresses at the agent's start; their overlaps with shared networks count as intended.
         self._original: set[tuple[str, int]] = set()
         self._overlaps: list[PortFault] = []
         #: Faults from this gateway's last active period, by port. They stay until they are seen to end.
@@ -395,7 +396,7 @@ class Reachability:
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
 
     def _find_overlaps(self, runtime: NodeRuntime) -> Iterator[PortFault]:
-        """Yield a fault for each new address elsewhere that overlaps a shared network, as a container's may."""
+        """Yield a fault for each new address on another interface that overlaps a shared network."""
         own = runtime.reconciler.own
         if not self._original:
             self._original = {(address.address, address.prefixlen) for address in own}
@@ -463,7 +464,7 @@ class Reachability:
 
 
 def _build_overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: KernelAddress) -> PortFault:
-    """Return the fault of an overlapping address. It is certain if guests are known in that part."""
+    """Return the fault for an overlapping address. The fault is certain if guests are known in the overlap."""
     part = ip_interface(str(added)).network
     guests = runtime.requests.neighbours(shared.index, get_address_family(part[0].packed))
     return PortFault(
@@ -480,7 +481,7 @@ def _build_overlap_fault(runtime: NodeRuntime, shared: SharedAddress, added: Ker
 
 
 def _report_health(runtime: NodeRuntime, port_faults: list[tuple[CauseKind, str]]) -> None:
-    """Report these port faults to the decision core, and clear the others that it does not detect itself."""
+    """Report these port faults to the decision core, and clear earlier reported faults that have ended."""
     core = runtime.core
     ports = core.plan.ports + core.plan.further_ports
     causes = {Cause(kind, min(ports.index(port), MAX_PORT_INDEX)) for kind, port in port_faults if port in ports}
@@ -506,7 +507,7 @@ def _list_carrier_alarms(runtime: NodeRuntime, dead: list[str]) -> Iterator[Alar
 
 
 def _list_ping_faults(runtime: NodeRuntime, uplink: str) -> Iterator[PortFault]:
-    """Yield the faults that the peer's pings found. A pure uplink port may legitimately be closed."""
+    """Yield the faults that the peer's pings found. A port that is only an uplink may drop pings on purpose."""
     core = runtime.core
     if not runtime.holds_addresses() or core.peer_at is None or core.now - core.peer_at > core.plan.timing.path_down_s:
         return

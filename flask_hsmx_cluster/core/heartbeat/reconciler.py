@@ -11,12 +11,13 @@ from ..linux.address_lease import AddressLease, Key, SharedAddress
 from ..linux.netlink import KernelAddress, RequestSocket
 from ..store.background_writer import StoreWriter
 
-#: Interval of comparisons, s. An active gateway gets no notifications of added addresses with a lifetime.
+#: Seconds between checks of the kernel's addresses.
+#: Polling is needed, because an active gateway is not notified of added addresses that have a lifetime.
 INTERVAL_S = 30.0
-#: Minimum intervals between events about the same repair, and about any repair, s.
+#: Minimum intervals between events about the same repair, and about any repair, in seconds.
 SAME_EVENT_INTERVAL_S = 600.0
 EVENT_INTERVAL_S = 10.0
-#: A copy found this many times within this period, s, is being restored by another program.
+#: A stray address that returns this many times within this many seconds is being restored by another program.
 MAX_REAPPEARANCES = 3
 REAPPEARANCE_WINDOW_S = 30.0
 
@@ -40,12 +41,12 @@ def find_stray_addresses(
 def find_misordered_addresses(
     shared: Sequence[SharedAddress], in_kernel: Sequence[KernelAddress]
 ) -> list[KernelAddress]:
-    """Return the IPv4 addresses that precede the one that is to be the source in their network.
+    """Return the IPv4 addresses that the kernel lists before the intended source address of their network.
 
     ``masquerade`` takes a port's first address in the router's network, or else its very first one. The kernel puts a
     new address last, so the others have to be added again.
 
-    :param shared: in the order of the settings.
+    :param shared: the shared addresses, in the order of the settings.
     """
     places = {(copy.device, copy.address): place for place, copy in enumerate(in_kernel) if "." in copy.address}
     with_network = {copy.device for copy in in_kernel if "." in copy.address and copy.prefixlen < 32}
@@ -98,11 +99,11 @@ class Reconciler:
             in_kernel = self._remove_addresses(strays, active, now)
         if not active:
             return False
-        # Each renewal tries the refused ones again.
+        # Refused addresses do not count as missing, because each renewal retries them.
         if missing := lease.keys - set(_list_address_keys(in_kernel)) - lease.refused.keys():
             lease.hold()
             in_kernel = self._requests.addresses()
-        # Once only: a secondary of an own address never gets ahead, and each attempt wakes the reconciler again.
+        # Each order is repaired only once, because some orders cannot be fixed and each attempt triggers a new check.
         if _list_address_keys(in_kernel) != self._settled and (
             ahead := find_misordered_addresses(lease.addresses, in_kernel)
         ):

@@ -31,18 +31,18 @@ from ..settings.model import Settings
 from . import topology
 from .devices import get_mac_bytes
 
-#: Shortest and longest interval between unsolicited advertisements, s.
+#: Shortest and longest interval between unsolicited advertisements, in seconds.
 MIN_INTERVAL_S = 200.0
 MAX_INTERVAL_S = 600.0
 #: Number and interval (s) of the initial advertisements after a takeover.
 INITIAL_COUNT = 3
 INITIAL_INTERVAL_S = 4.0
-#: Longest delay of a solicited advertisement, and shortest interval between any two, s.
+#: Longest delay of a solicited advertisement, and shortest interval between any two, in seconds.
 MAX_ANSWER_DELAY_S = 0.5
 MIN_GAP_S = 3.0
 #: Ports served in one turn of the loop.
 PORTS_PER_TURN = 32
-#: Other routers remembered per port, and the longest time that a silent one is shown, s.
+#: Other routers remembered per port, and the longest time that a silent one is shown, in seconds.
 MAX_OTHER_ROUTERS = 8
 MAX_OTHER_ROUTER_AGE_S = 1800.0
 
@@ -68,7 +68,8 @@ class AdvertisedPort:
     """The advertisement of a port, and the device that sends it.
 
     :param source: the virtual link-local address.
-    :param index: the port's number; ``device``, ``device_index``, ``mac``: of what carries the address.
+    :param index: the port's interface index.
+    :param device: the device that carries the source address; ``device_index`` and ``mac`` belong to this device.
     """
 
     advertisement: Advertisement
@@ -81,7 +82,7 @@ class AdvertisedPort:
 
 @dataclass
 class _Port:
-    """The state of a port. Times are boot time in s.
+    """The state of a port. Times are in seconds on the boot clock.
 
     :param advertisement: includes withdrawn prefixes until the initial advertisements are sent.
     :param first: the number of initial advertisements left.
@@ -100,8 +101,8 @@ class _Port:
 class Advertiser:
     """Schedules and sends the router advertisements of all ports, on the loop's thread.
 
-    :param ports: by name.
-    :param wire: None where nothing is advertised.
+    :param ports: the advertised ports, by name.
+    :param wire: the socket, or None if nothing is advertised.
     """
 
     def __init__(self, ports: Mapping[str, AdvertisedPort], wire: Wire | None) -> None:
@@ -109,7 +110,7 @@ class Advertiser:
         self._names = {plan.index: name for name, plan in ports.items()}
         self._wire = wire
         self._active = False
-        self.due = NEVER  #: when the next advertisement is due, boot time in s
+        self.due = NEVER  #: when the next advertisement is due, in seconds on the boot clock
         if wire is not None:
             for index in self._names:
                 wire.listen(index)
@@ -148,7 +149,7 @@ class Advertiser:
         self.stop()
 
     def continue_from(self, former: Advertiser, now: float) -> None:
-        """Continue after a change of settings. Call this while ``former`` still has its socket and addresses."""
+        """Take over the state of the ``former`` advertiser after a settings change, while its socket is still open."""
         if not former._active:
             return
         self._active = True
@@ -292,7 +293,7 @@ def _with_withdrawn_prefixes(before: Advertisement, advertisement: Advertisement
 def create_advertiser(settings: Settings, local_ports: Mapping[str, Port], devices: Mapping[str, Port]) -> Advertiser:
     """Return the advertiser of the ports that this machine has.
 
-    :param devices: of virtual MACs, by port.
+    :param devices: the virtual-MAC device of each port.
     :raises NetworkError: there is something to advertise, and no socket for it.
     """
     ports = {}

@@ -42,19 +42,19 @@ from .worker_clients import (
     ServicesClient,
 )
 
-#: An unproven incarnation is answered at most this often on a path, s.
+#: Minimum seconds between answers, on one path, to an agent that has not answered our challenge yet.
 PROOF_INTERVAL_S = 0.01
-#: A clone is answered at most this often on a path, s: a replay must not make us flood the network.
+#: Minimum seconds between answers to a clone on one path, so that a replay cannot make us flood the network.
 CLONE_ANSWER_INTERVAL_S = 0.2
-#: A clone is recorded at most this often, s.
+#: Minimum seconds between event-log entries about a clone.
 CLONE_LOG_INTERVAL_S = 60.0
-#: A reference address counts as reached if it was heard within this time, s.
+#: A reference address counts as reached if it was heard within this many seconds.
 REFERENCE_TIMEOUT_S = 12.0
-#: Reads per second that drain the queue of an unwatched port.
+#: The maximum number of reads per second that empty the receive queue of an unwatched port.
 READS_PER_TICK = 8
 #: Maximum unicast announcements per port at a time: ARP inspection counts them too.
 MAX_UNICAST = 6
-#: Conflicts of addresses are reported to the core at most this often per port and MAC, s.
+#: Minimum seconds between reports of an address conflict to the decision core, per port and MAC.
 ADDRESS_REPORT_INTERVAL_S = 0.004
 
 
@@ -64,8 +64,10 @@ class WatchedPort:
 
     :param addresses: the probed addresses, whose answers are evidence.
     :param shared: all shared addresses; any other user of one is a conflict.
-    :param virtual_mac: alike on both gateways. The peer may use it before, or after, this one's settings do.
-    :param replies: with ``mute``, what the :mod:`.reachability` has found here.
+    :param virtual_mac: the virtual MAC, which is the same on both gateways. The peer may use it even while this
+        gateway's settings do not.
+    :param replies: whether the address answers the pings of :mod:`.reachability`. ``mute`` means that it has stopped
+        answering them.
     """
 
     name: str
@@ -81,9 +83,9 @@ class WatchedPort:
 
 
 def create_udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
-    """Return the UDP paths by name, and the paths on the old addresses of links that are being changed.
+    """Return the UDP paths by name, and extra paths on the old addresses of links that are being changed.
 
-    The old addresses come from the peer's known settings, or from ``old``: the peer may lag behind its last report.
+    The old addresses come from the peer's known settings, or else from the previous runtime ``old``.
     """
     paths = {}
     former = {}
@@ -149,12 +151,12 @@ class NodeRuntime:
         self._clone_logged_at = self.clone_at = float("-inf")
         self._clone_answered: dict[str, float] = {}
         self.reconciler = Reconciler(self.requests, self.lease, self.writer)
-        #: The kind of device that a port is part of, by port.
+        #: The kind of master device (bridge or bond) that each port belongs to.
         self.enslaved: dict[str, str] = {}
         self.with_carrier: set[str] = set()
         self.forwards = False  #: the kernel forwards, as :mod:`.reachability` found; sent in heartbeats
         self._renewal_error = ""
-        self._reference_at = boot_time_s()  # not probed yet, which is not a fault
+        self._reference_at = boot_time_s()  # references count as reached until they have been probed
         self.references_unprobed = False
         self._seen: dict[tuple[str, bytes], float] = {}
         self._kept_macs: dict[str, str] = {}
@@ -163,7 +165,7 @@ class NodeRuntime:
         self.renewal_slowest_s = 0.0
 
     def former_ends(self, name: str, ends: UdpEnds) -> UdpEnds | None:
-        """Return the addresses on which the peer is still heard over a path, if they differ from ``ends``."""
+        """Return the old addresses on which the peer is still heard over a path that is being changed."""
         path = self.udp.get(name)
         former = self.former.get(name)
         if former is not None and not former.quiet:
@@ -210,7 +212,7 @@ class NodeRuntime:
                         if len(self._seen) > 256:
                             self._seen.clear()
                         self._seen[port.name, frame.mac] = now
-                        # Our own frames are not received, so the virtual MAC is the peer.
+                        # Our own frames are not received, so a frame from the virtual MAC comes from the peer.
                         mac = peer_mac or frame.mac if frame.mac in peers else frame.mac
                         self.dispatch(events.AddressSeen(port.name, mac, frame.address))
                     continue
@@ -303,7 +305,7 @@ class NodeRuntime:
         self.enslaved.pop(name, None)
         if link.part_of:
             self.enslaved[name] = link.part_of
-        # A new MAC is signed from the next heartbeat on: the kernel uses it already, and new frames take seconds.
+        # The next heartbeat reports a new MAC at once, because the kernel already uses it.
         port = self.watched.get(name) or self.reference_ports.get(name)
         # A tunnel has no MAC, or reports an IP address instead.
         if port is not None and len(link.mac) == 6 and link.mac != port.mac:
@@ -322,7 +324,7 @@ class NodeRuntime:
         if core.restart.over:
             return  # this agent ends, and the addresses have their long lease
         if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
-            return  # the kernel may have them from this agent's predecessor
+            return  # the kernel may still hold the addresses from the previous agent
         if self.holds_addresses() and core.is_lease_expired(now + 0.05):
             return  # the lease has expired or is about to; only the core may renew it
         try:
@@ -337,7 +339,7 @@ class NodeRuntime:
     # Output ---------------------------------------------------------------------------------------------
 
     def deadline(self) -> float:
-        """Return the boot time at which the next turn is due, s."""
+        """Return when the loop must next run its timers, in seconds on the boot clock."""
         return min(self.core.deadline(), self.announcer.due, self.advertiser.due)
 
     def turn(self) -> None:
@@ -450,13 +452,13 @@ class NodeRuntime:
             self.writer.submit(lambda: self.writer.store.count_takeover())
 
     def _record_outage(self, announced_at: float, released: bool) -> None:
-        """Record how long nobody was known to serve. ``history/timeline.py`` reads the number from the text."""
+        """Log how long no gateway was known to serve. ``history/timeline.py`` parses the duration from the text."""
         core = self.core
         before = self._claimed_at
         self._claimed_at = announced_at
         if core.peer is None or not core.peer_was_active or self.announce_waits:
             return
-        # A passive peer's heartbeats do not show that it served. Its grant does: it follows the release at once.
+        # Heartbeats of a passive peer do not show that it served, but its handover grant does.
         heard_at = core.peer_at if core.peer.role is Role.ACTIVE else core.since if released else None
         last_sign = max([heard_at or 0.0, *(port.answered_at or 0.0 for port in core.ports.values())])
         if last_sign > before:
@@ -487,7 +489,7 @@ class NodeRuntime:
         self.services.set_stage(PASSIVE, self.core.why, self.core.term)
 
     def remember_term(self, term: Term) -> None:
-        """Record a term before claiming, so that the kernel's addresses never belong to a later one."""
+        """Store the term before the addresses are claimed, so that a restarted agent knows which term holds them."""
         try:
             requested = self.core.preference.asked
             self.term_memory.remember(
@@ -517,7 +519,8 @@ class NodeRuntime:
         try:
             self.lease.renew()
         except NetworkError as error:
-            if error.message != self._renewal_error:  # the renewal is retried several times a second
+            # Log each error once, because the renewal is retried several times a second.
+            if error.message != self._renewal_error:
                 self._renewal_error = error.message
                 self.writer.record(
                     "renew_failed", "critical", Sentence("The lease could not be renewed: %(why)s", why=error.message)
@@ -533,7 +536,7 @@ class NodeRuntime:
         self.dispatch(events.Renewed(after))
         self._report_refusals()
         if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
-            self._announce()  # addresses that the kernel accepts again
+            self._announce()  # announce the addresses that the kernel accepts again
 
     def _report_refusals(self) -> None:
         """Report an address that the kernel has refused twice. A single refusal may be transient."""
@@ -567,7 +570,8 @@ class NodeRuntime:
     def _reserve_terms(self, upto: int) -> None:
         def write() -> None:
             self.writer.store.terms.reserve(upto)
-            self.writer.reserved = upto  # reported at the next slow tick, perhaps by a later runtime
+            # The core learns of the reservation within a second, even after a settings change.
+            self.writer.reserved = upto
 
         self.writer.submit_with_retry("terms", write)
 
@@ -582,7 +586,7 @@ class NodeRuntime:
             self._kept_macs = macs
             self.writer.submit_with_retry("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
         if self.core.role is Role.PASSIVE:
-            self.services.feed_watchdog(now)  # an active gateway does this with each renewal
+            self.services.feed_watchdog(now)  # an active gateway feeds the watchdog with each lease renewal instead
         for path in (*self.udp.values(), *self.former.values()):
             path.open()
         if self.writer.reserved != self._reported_reserved:

@@ -16,7 +16,8 @@ from ..i18n.sentence import Sentence
 T = TypeVar("T")
 #: Maximum number of calls from other threads per turn.
 CALLS_PER_TURN = 8
-#: More than the loop has descriptors. Without a limit, Python allocates room for 1023 at each poll.
+#: The maximum number of events per poll, which exceeds the number of the loop's descriptors.
+#: Without a limit, Python allocates room for 1023 events at each poll.
 READY_PER_TURN = 40
 
 
@@ -25,7 +26,7 @@ class LoopSilent(AgentUnavailable, TimeoutError):
 
 
 class LoopEnded(LoopSilent):
-    """The agent is being stopped."""
+    """The heartbeat loop accepts no more calls, because the agent is stopping."""
 
 
 class Selector:
@@ -120,7 +121,7 @@ class Selector:
         A restarted worker may get its predecessor's descriptor number, which has left epoll unnoticed.
         """
         self.forget(reader)
-        with contextlib.suppress(FileExistsError):  # the worker is still the same
+        with contextlib.suppress(FileExistsError):  # the descriptor is still registered if the worker was not restarted
             self.register(descriptor, reader)
 
     def forget(self, reader: Callable[[], None]) -> None:

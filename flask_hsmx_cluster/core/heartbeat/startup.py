@@ -29,7 +29,7 @@ from .data_freshness import boot_time_of
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
 UNWRITTEN_TERMS = 1_000_000
-#: After an agent restart without a machine boot the start-up delay is this long, s: the peer answers soon.
+#: The start-up delay, in seconds, after a restart of only the agent; it is short, because the peer answers soon.
 RESTART_HOLD_S = 1.0
 
 
@@ -37,9 +37,10 @@ RESTART_HOLD_S = 1.0
 class ActiveTerm:
     """A term in which this gateway is active.
 
-    :param term: its number.
-    :param node: this gateway's node id then; ``cluster``: the cluster's id.
-    :param asked: an operator has asked for it.
+    :param term: the term's counter.
+    :param node: this gateway's node id during the term.
+    :param cluster: the cluster's id.
+    :param asked: whether an operator made this gateway active.
     """
 
     term: int
@@ -86,7 +87,7 @@ class TermMemory:
         self.path.unlink(missing_ok=True)
 
     def recall(self, node: str, cluster: str) -> ActiveTerm | None:
-        """Return this node's term in this cluster that has not ended since the machine started, if there is one."""
+        """Return the stored active term, if it belongs to this node, this cluster and this boot of the machine."""
         try:
             written = json.loads(self.path.read_bytes())
             term = ActiveTerm(written["term"], written["node"], written["cluster"], written["asked"])
@@ -98,7 +99,7 @@ class TermMemory:
 
 
 def _ensure_private_directory(link: Path) -> Path:
-    """Return the shared-memory directory behind a link, or a new one if another user has taken its name.
+    """Return the private shared-memory directory that a symlink names. Create a new one if another user owns it.
 
     Shared memory is world-writable, so the name is unpredictable and the directory stays until reboot.
     """
@@ -119,7 +120,7 @@ def _ensure_private_directory(link: Path) -> Path:
 
 
 def reserve_initial_terms(writer: StoreWriter, draw: Callable[[int], int] = secrets.randbelow) -> tuple[int, int]:
-    """Reserve this run's first terms on disk, before any is needed. A restart skips the unused ones.
+    """Reserve this run's first term counters on disk, before any is needed. A restart skips unused counters.
 
     :param draw: returns a random number below its argument.
     :return: the first and the last one on disk.
@@ -130,8 +131,8 @@ def reserve_initial_terms(writer: StoreWriter, draw: Callable[[int], int] = secr
         writer.store.terms.reserve(upto)
         return before + 1, upto
     except ClusterError as error:
-        # A full disk must not exclude a gateway (hard case ``gates``). A random offset keeps terms unique with high
-        # probability. The core reports that they are not on disk.
+        # A full disk must not keep a gateway out of the cluster (hard case ``gates``).
+        # A random offset keeps terms unique with high probability, and the core reports that they are not on disk.
         first = before + 1 + draw(UNWRITTEN_TERMS)
         writer.record(
             "terms_not_reserved", "critical", Sentence("No terms could be reserved: %(why)s", why=error.message)
@@ -152,10 +153,10 @@ def build_start_conditions(
 ) -> Start:
     """Return the core's start conditions after a boot, an agent restart, or the creation of a cluster.
 
-    :param terms: as :func:`reserve_initial_terms` returned them.
+    :param terms: the first and the last term counter that are reserved on disk.
     :param last: the term in which this gateway was active when its agent ended, since the machine started.
-    :param valid_s: the remaining lease of the addresses, s.
-    :param hold_s: how long to listen after a boot of the machine, s.
+    :param valid_s: the remaining lease of the addresses, in seconds.
+    :param hold_s: how long to listen after a boot of the machine, in seconds.
     """
     adopted = last if valid_s > 0 else None
     return Start(

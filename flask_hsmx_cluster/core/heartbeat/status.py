@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from ..settings.model import VirtualIP
     from .runtime import NodeRuntime
 
-#: Loss above this is an alarm, percent.
+#: Packet loss above this percentage raises an alarm.
 LOSS_ALARM_PERCENT = 5.0
-#: A clone is shown this long after it was last heard, s.
+#: A clone is shown this many seconds after it was last heard.
 CLONE_ALARM_DURATION_S = 600.0
-#: Delay before unreplicated writes raise an alarm, s. The peer may just be restarting.
+#: Delay before unreplicated writes raise an alarm, in seconds. The peer may just be restarting.
 DEGRADED_ALARM_DELAY_S = 5.0
 
 NO_CLUSTER = Sentence("This gateway is not in a cluster.")
@@ -250,7 +250,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
 
 
 def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
-    """Yield those faults of the other gateway that cause alarms here, so that the operator looks there."""
+    """Yield alarms for the peer's faults, so that an operator who looks at this gateway learns of them."""
     if core.peer is None or not core.peer_up():
         return
     peer = core.plan.peer_name
@@ -342,7 +342,7 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
 
 
 def degraded_since(core: Core) -> float | None:
-    """Return since when the active gateway's writes are unreplicated, boot time in s; None if they are not."""
+    """Return the boot-clock time since which the active gateway's writes are unreplicated, or None."""
     data = core.data
     is_synchronous_pair = core.plan.data and core.plan.synchronous and core.plan.peer
     if not (is_synchronous_pair and core.role is Role.ACTIVE and data.writable and not data.synchronous):

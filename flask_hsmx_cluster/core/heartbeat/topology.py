@@ -22,13 +22,13 @@ from .transport import UdpEnds
 class Membership:
     """This gateway's place in its cluster.
 
-    :param node_id: this gateway.
+    :param node_id: this gateway's node id.
     :param settings: the settings in force.
-    :param revision: their number.
-    :param keys: the first signs, all verify.
+    :param revision: the revision number of the settings.
+    :param keys: the cluster's keys. The first key signs, and all of them verify.
     :param claim: True only where a cluster has just been created: become active at once.
     :param digest: digest of the settings revision, hex; tells two revisions of one number apart.
-    :param retired: keys that the cluster had before; a gateway that was replaced has one still.
+    :param retired: the cluster's former keys. A replaced gateway still signs with one of them.
     :param there: the peer's settings, if they still differ.
     """
 
@@ -46,7 +46,7 @@ class Membership:
 class UdpPlan:
     """A UDP path to be opened.
 
-    :param former: the ends that the peer may have still, where they are being changed.
+    :param former: the old addresses that the peer may still use while the link is being changed.
     """
 
     name: str
@@ -68,9 +68,9 @@ class EthernetPlan:
 class PlannedAddress:
     """An address that only the active gateway holds, and the setting that it comes from.
 
-    :param alias: one of many: an IP alias.
-    :param virtual_mac: it goes on the port's virtual MAC. Where one virtual IP of a port does, networks and aliases
-        of the port do, too.
+    :param alias: whether the address is an IP alias.
+    :param virtual_mac: whether the address uses the port's virtual MAC. If one virtual IP of a port does, the port's
+        networks and aliases do too.
     """
 
     address: Interface
@@ -102,8 +102,8 @@ def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
 def list_watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return the addresses that are probed on each port, in an order that is the same on both gateways.
 
-    A port is watched by its virtual IPs, else its first network, else its first alias. The core watches only as many
-    ports as fit in a heartbeat, so its work is bounded. :mod:`.reachability` watches the further ports.
+    These are the port's virtual IPs, or else its first network address, or else its first alias. The decision core
+    watches only as many ports as fit into a heartbeat. :mod:`.reachability` watches the remaining ports.
     """
     virtual = {vip.address for vip in settings.virtual_ips}
     ports = list(shared_by_port(settings).items())[:MAX_PORTS]

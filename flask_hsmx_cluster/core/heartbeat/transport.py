@@ -13,13 +13,13 @@ from ..linux.packet_socket import PortSocket
 
 #: Datagrams taken from a path in one turn of the loop.
 DATAGRAMS_PER_TURN = 32
-#: Interval of multicast Ethernet heartbeats, s: a clone must hear them too (hard case ``clones``).
+#: Interval of multicast Ethernet heartbeats, in seconds: a clone must hear them too (hard case ``clones``).
 GROUP_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True)
 class UdpEnds:
-    """Own and other end of a UDP path; addresses without prefix length, ``port`` is the UDP port."""
+    """The local and the remote IP address of a UDP path, without prefix length. ``port`` is the UDP port."""
 
     device: str
     local: str
@@ -39,7 +39,7 @@ class UdpPath:
         self.tag = tag
         self.ends = ends
         self._socket: socket.socket | None = None
-        self._inbox: Inbox  #: set with the socket
+        self._inbox: Inbox  #: assigned when the socket is opened
         self.problem: str = Sentence("not opened yet")
         #: True if the link's addresses are being changed and the peer already uses the new ones. Nothing is sent then.
         self.quiet = False
@@ -48,7 +48,7 @@ class UdpPath:
         return None if self._socket is None else self._socket.fileno()
 
     def open(self) -> bool:
-        """Open the socket if it is closed. False (and :attr:`problem`) if the kernel refuses, for now."""
+        """Open the socket if it is closed. If the kernel refuses, return False and set :attr:`problem`."""
         if self._socket is not None:
             return True
         family = socket.AF_INET6 if ":" in self.ends.local else socket.AF_INET

@@ -32,11 +32,12 @@ from ..rpc.worker_api import (
 from ..values import Json
 
 log = logging.getLogger(__name__)
-#: The write lease ends this much before the lease of the addresses, s (hard case ``database_lease``).
+#: The write lease ends this many seconds before the lease of the addresses (hard case ``database_lease``).
 WRITE_LEASE_MARGIN_S = 0.1
-#: Open transactions get this long to end in a handover, s.
+#: Open transactions get this many seconds to end in a handover.
 TRANSACTION_TIMEOUT_S = 0.1
-#: An initial copy ends with the first synchronous commit, or this long after its last row, s. No alarm lies between.
+#: The initial database copy ends with the first synchronous commit, or this many seconds after its last row.
+#: No alarm about unreplicated writes is raised before then.
 FIRST_COMMIT_TIMEOUT_S = 3.0
 Record = Callable[[str, Severity, str, tuple[str, ...]], None]
 #: The stage names of the services worker.
@@ -44,7 +45,8 @@ BEFORE_ACTIVE: Final = "before_active"
 ACTIVE: Final = "after_active"
 BEFORE_PASSIVE: Final = "before_passive"
 PASSIVE: Final = "after_passive"
-#: A grant outlasts any address by this time, s. A deposed etcd leader may confirm a renewal that the new one ignores.
+#: The arbiter's grant lasts this many seconds longer than any address lease.
+#: The margin is needed, because a deposed etcd leader may confirm a renewal that the new leader ignores.
 GRANT_MARGIN_S = 2
 #: Maximum length of the arbiter's error text.
 MAX_TEXT = 400
@@ -80,7 +82,7 @@ def _receive_events(link: WorkerLink | None, parse: Callable[[Json], list[events
 class DatabaseClient:
     """A non-blocking client of the database worker.
 
-    :param link: the replicator; without one, or while it shares nothing, the database is not shared.
+    :param link: the connection to the replicator process; None if the database is not shared.
     :param synchronous: commits are to wait for the peer.
     """
 
@@ -112,19 +114,19 @@ class DatabaseClient:
         return sent
 
     def renew(self, term: Term, lease_s: float) -> bool:
-        """Extend the write lease with the address lease. A missing one is granted again."""
+        """Renew the database's write lease together with the address lease. An expired write lease is granted again."""
         self._term = term
         sent = self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
-        if not self._mode_known:  # else commits could wait for a dead peer, and the core would never end that
+        if not self._mode_known:  # With an unknown commit mode, commits could wait for a dead peer forever.
             self._post(GetCommitMode(term=term.counter))
         return sent
 
     def extend_lease(self, term: Term, lease_s: float) -> bool:
-        """Extend the write lease over a restart of this agent; a missing one is not granted."""
+        """Extend the write lease to cover a restart of this agent. An expired write lease is not granted again."""
         return self._post(ExtendWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
 
     def stop_writes(self, bulk: bool) -> bool:
-        """Ask to refuse writes and to wait until the peer has the last one; with ``bulk``, of the bulk tables too."""
+        """Ask the worker to refuse writes and wait until the peer has the last write. ``bulk`` includes bulk tables."""
         self._granted = Term(0, "")
         if bulk:
             return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
@@ -145,7 +147,7 @@ class DatabaseClient:
         """Return the worker's messages as events; None when the replicator has gone."""
         received = _receive_events(self._link, self._parse_message)
         if received is None:
-            self._mode_known = False  # the next replicator keeps the mode that it finds
+            self._mode_known = False  # a restarted replicator keeps whichever commit mode it finds
         return received
 
     def _post(self, request: WorkerRequest[Any]) -> bool:
@@ -176,7 +178,7 @@ class DatabaseClient:
                 self._mode_known = True
                 return _commit_mode_events(result)
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
-                self._granted = self._term  # includes a lease kept over a restart
+                self._granted = self._term  # the write lease may also have been kept over an agent restart
                 return [events.DataPromoted(self._term, True), *_commit_mode_events(result)]
             case "keep":
                 return [events.DataKept(ok and bool(result["kept"]))]
@@ -226,7 +228,7 @@ def _commit_mode_events(result: Json) -> list[events.Event]:
 class ServicesClient:
     """A non-blocking client of the services worker.
 
-    :param link: the process; without one nothing follows the role.
+    :param link: the connection to the worker process; None if no services depend on the role.
     :param record: writes to the event log.
     """
 
@@ -249,7 +251,7 @@ class ServicesClient:
         return self._link.fileno() if self._link else None
 
     def set_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
-        """Send a new stage; False if no answer is to be waited for.
+        """Tell the worker the new stage of the role change. Return False if there is no reply to wait for.
 
         :param reason: why the role changes, in words.
         :param released: the peer's active-only services have certainly stopped.
@@ -264,7 +266,7 @@ class ServicesClient:
     def feed_watchdog(self, at: float) -> None:
         """Feed the worker's watchdog, and repeat the current stage.
 
-        :param at: when the addresses' lease was about to be renewed, boot time in s.
+        :param at: when the addresses' lease was about to be renewed, in seconds on the boot clock.
         """
         self._send_stage(at)
 
@@ -292,7 +294,7 @@ class ServicesClient:
 class ArbiterClient:
     """A non-blocking client of the arbiter worker.
 
-    :param link: the process; None where there is no arbiter.
+    :param link: the connection to the worker process; None if there is no arbiter.
     :param required: prefer an outage to two active gateways.
     """
 
@@ -301,19 +303,19 @@ class ArbiterClient:
         self.use = ArbiterUse.NONE if link is None else ArbiterUse.REQUIRED if required else ArbiterUse.ASKED
         self.answers: bool | None = None  #: whether the arbiter answered the last request; None if unknown
         self.text = ""  #: why the arbiter is unreachable
-        self.since = boot_time_s()  #: when the reachability last changed, boot time in s
+        self.since = boot_time_s()  #: when the reachability last changed, in seconds on the boot clock
 
     def fileno(self) -> int | None:
         return self.link.fileno() if self.link else None
 
     def ask(self, turn: int, cluster: str, node: str, timing: Timing) -> bool:
-        """Ask whether a gateway may serve; False if that cannot even be sent."""
+        """Ask the arbiter whether a gateway may serve. Return False if the request cannot be sent."""
         ttl_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
         key = f"/hsmx-cluster/{cluster}/active"
         return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
 
     def leave(self) -> None:
-        """Return the grant. If the message is lost, the grant expires."""
+        """Give the arbiter's grant back. If the message is lost, the grant expires by itself."""
         if self.link is not None:
             self.link.post(ReleaseGrant())
 
@@ -326,7 +328,8 @@ class ArbiterClient:
 
     def record_reachability(self, answers: bool | None, text: str) -> None:
         """Record whether the arbiter is reachable."""
-        if bool(answers) != bool(self.answers):  # a restart of the process does not end an absence
+        # A restart of the worker does not reset how long the arbiter has been unreachable.
+        if bool(answers) != bool(self.answers):
             self.since = boot_time_s()
         self.answers = answers
         self.text = text

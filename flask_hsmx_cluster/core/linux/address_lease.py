@@ -38,17 +38,17 @@ from .virtual_mac import build_up_down_message
 
 #: The kernel identifies an address by its interface index and IP address.
 Key = tuple[int, str]
-#: Metric of shared routes: preferred to netplan's and NetworkManager's (100 and up), but not to routes without one (0).
+#: The metric of shared routes, which win over netplan's and NetworkManager's routes (100 and up) but not over metric 0.
 #: A distinct metric ensures that the machine's own routes are never replaced or deleted.
 ROUTE_METRIC = 50
 #: An otherwise unused routing protocol number (``ip route show proto 72``).
 ROUTE_PROTOCOL = 72
-#: Metric and protocol of a shared address's connected route. It backs up the kernel's route, which disappears with the
-#: port's own address or when routes are flushed.
+#: The metric and protocol of the fallback route to a shared address's own network.
+#: The kernel's own route disappears with the port's own address, or when routes are flushed.
 FALLBACK_METRIC = 4096
 FALLBACK_PROTOCOL = 74
-#: Aliases are split into this many groups, and each renewal covers one. That halves the cost of a thousand aliases, and
-#: a missed renewal still leaves a quarter of the lease.
+#: Aliases are split into this many groups, and each renewal covers one.
+#: That halves the cost of a thousand aliases, and a missed renewal still leaves a quarter of the lease.
 ALIAS_GROUPS = 2
 _IFA_F_NODAD = 0x02
 _UNIQUE_LOCAL = IPv6Network("fc00::/7")
@@ -66,14 +66,14 @@ class SharedAddress:
     """A shared address on a local port, with the prefix length that it gets there.
 
     :param index: interface index of the port, or of its macvlan.
-    :param switched: that device is up only while this gateway is assigned the address.
+    :param switched: whether the device is a macvlan that is up only while this gateway holds the address.
     :param alias: aliases are renewed less often and announced last.
     :param network: the connected network; None for host and link-local addresses.
     :param preferred: the kernel may choose this IPv6 address as a source. The others are deprecated.
     """
 
     interface: Interface
-    port: str = field(compare=False)  # still equal after a port is renamed or an alias becomes a virtual IP
+    port: str = field(compare=False)  # not compared, so that renaming a port does not change the address
     index: int
     switched: bool = False
     alias: bool = field(default=False, compare=False)
@@ -123,9 +123,9 @@ def place_on_port(address: Interface, port: Port, device: Port | None = None, al
 
 
 def choose_sources(addresses: Sequence[SharedAddress], ports: Mapping[str, Port]) -> list[SharedAddress]:
-    """Mark an IPv6 address as preferred if its port has no other address that can be the source instead.
+    """Mark a shared IPv6 address as preferred if its port has no other usable source address.
 
-    The kernel would rather send from another port's address than from a deprecated one, and so would ``masquerade``.
+    Otherwise the kernel and ``masquerade`` would send from another port's address, because they avoid deprecated ones.
     """
     sources = {
         name: [own.interface for own in port.addresses if own.valid_s is None and _is_routed_ipv6(own.interface)]
@@ -156,7 +156,7 @@ def _can_be_source_for(source: Interface, address: SharedAddress) -> bool:
 class AddressLease:
     """Holds, renews and releases a fixed set of shared addresses, each in one batch, and their routes.
 
-    :param lease_s: kernel lifetime, whole s.
+    :param lease_s: kernel lifetime, in whole seconds.
     """
 
     def __init__(
@@ -237,7 +237,7 @@ class AddressLease:
         self._requests.transact(self._release, _ABSENT)
 
     def remove(self, copies: Sequence[KernelAddress]) -> None:
-        """Delete addresses that the kernel has listed, keeping their secondaries.
+        """Delete addresses that the kernel has listed, without deleting other addresses in the same subnet.
 
         :raises NetworkError: the kernel refused.
         """

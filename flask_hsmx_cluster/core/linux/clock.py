@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 def boot_time_s() -> float:
-    """Return CLOCK_BOOTTIME, s."""
+    """Return the seconds since the machine booted, including time in suspend (CLOCK_BOOTTIME)."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
@@ -28,7 +28,7 @@ class Moment:
     """A point in time that stays meaningful after a restart.
 
     :param boot_id: the boot in which it was recorded.
-    :param boot_s: boot time, valid during that boot.
+    :param boot_s: seconds on the boot clock, valid only during that boot.
     :param wall: wall-clock time (ISO 8601), used after a reboot.
     """
 

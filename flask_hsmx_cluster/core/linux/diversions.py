@@ -30,7 +30,8 @@ _TABLE_LOCAL = 255
 def may_divert(requests: RequestSocket, source: Address, neighbour: Address, prefixlen: int, device: int) -> bool:
     """Return whether a rule or route could take precedence over the route to the neighbour's network.
 
-    :param prefixlen: and ``device``: of that route.
+    :param prefixlen: the prefix length of the route to the neighbour's network.
+    :param device: the device of that route.
     :raises NetworkError: the kernel did not answer.
     """
     request = _HEADER.pack(get_address_family(neighbour.packed), 0, 0, 0, 0)

@@ -23,7 +23,8 @@ MEMORY_LINK = "memory"
 def write(path: Path, content: str | bytes, *, mode: int = 0o600, owner: int = -1, group: int = -1) -> None:
     """Create or replace a file atomically.
 
-    :param owner: and ``group``: -1 for the current user's.
+    :param owner: the file's user id, or -1 for the current user.
+    :param group: the file's group id, or -1 for the current group.
     :raises OSError: the write failed; the old file remains.
     """
     new = path.with_name(f".{path.name}.{secrets.token_hex(8)}")

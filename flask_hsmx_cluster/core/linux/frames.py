@@ -17,10 +17,10 @@ from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence
 from .interpreter import module_command
 
-#: The name never changes: after an upgrade, an agent of the former version still starts it.
+#: This module name must never change, because an agent of the former version still starts it after an upgrade.
 _SCAPY_MODULE = "flask_hsmx_cluster.linux.frames"
-#: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
-#: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
+#: The scapy process exits after this many idle seconds; it lingers, because requests often come in a row.
+#: The same timeout limits a request, which normally takes up to 0.5 s.
 IDLE_TIMEOUT_S = 30.0
 
 

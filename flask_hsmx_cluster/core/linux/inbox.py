@@ -5,12 +5,12 @@ from __future__ import annotations
 import select
 import socket
 
-#: Bytes read of a packet. Every message fits, and Python allocates up to 512 bytes without the C library.
+#: The maximum bytes read per packet; every message fits, and Python allocates buffers below 512 bytes faster.
 _MAX_PACKET_SIZE = 448
 
 
 class Inbox:
-    """Reads pending packets. It polls between reads, because a failing read costs as much as checking a heartbeat."""
+    """Reads pending packets from a socket. It polls before each further read, because a failing read is slow."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._socket = connection

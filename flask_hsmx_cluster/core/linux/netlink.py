@@ -25,7 +25,7 @@ _ERROR = struct.Struct("=i")
 _SEQUENCE = struct.Struct("=I")
 #: Larger than any reply, but below malloc's mmap threshold.
 _RECEIVE = 1 << 16
-#: Larger than an acknowledgement or one route. The large buffer makes malloc grow and trim the heap at each read.
+#: A small buffer for an acknowledgement or one route; the large buffer would make malloc resize the heap at each read.
 _RECEIVE_ONE = 1 << 12
 #: Multicast groups: links, IPv4 addresses, IPv6 addresses.
 _GROUPS = 0x1 | 0x10 | 0x100
@@ -60,7 +60,7 @@ _FOREVER = 0xFFFFFFFF
 
 
 def _import_messages() -> tuple[Any, ...]:
-    """Import pyroute2's message classes (4 MB) without its ``__init__`` (22 MB with 0.9, of the agent's 70)."""
+    """Import only pyroute2's message classes, which take 4 MB. Importing all of pyroute2 0.9 takes 22 MB."""
     spec = importlib.util.find_spec(_PYROUTE2)
     if _PYROUTE2 not in sys.modules and spec is not None and spec.submodule_search_locations:
         bare = types.ModuleType(_PYROUTE2)
@@ -169,7 +169,7 @@ def encode(message: Any, kind: int, flags: int) -> bytearray:
 
 
 def pack_request(kind: int, flags: int, body: bytes) -> bytearray:
-    """Return a message like :func:`encode`, without pyroute2's cost."""
+    """Return a netlink request as bytes. This is faster than :func:`encode`, because it does not use pyroute2."""
     return bytearray(_HEADER.pack(_HEADER.size + len(body), kind, flags | NLM_F_REQUEST, 0, 0) + body)
 
 

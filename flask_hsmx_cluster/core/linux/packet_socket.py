@@ -14,7 +14,7 @@ from .inbox import Inbox
 
 #: IEEE 802 local experimental EtherType 1.
 ETHERTYPE_HEARTBEAT = 0x88B5
-#: Locally administered multicast group of Ethernet heartbeats: until the peer's MAC is known, and for clones.
+#: The multicast MAC for Ethernet heartbeats, used until the peer's MAC is known and to detect clones.
 GROUP_MAC = bytes.fromhex("0348534d5801")
 _ALL_NODES_MAC = bytes.fromhex("333300000001")
 _ETH_P_ALL = 0x0003
@@ -30,18 +30,18 @@ _SKF_AD_VLAN_TAG_PRESENT = 0xFFFFF030
 #: Frames read from a port per loop iteration. A flood must not starve the lease renewal.
 FRAMES_PER_TURN = 64
 
-#: Classic BPF that accepts only ARP, Ethernet heartbeats, neighbour solicitations and advertisements. The kernel also
-#: delivers the frames of every VLAN on the cable, with their 802.1Q or 802.1ad tag stripped. These belong to other
-#: networks and are dropped.
+#: A classic BPF filter that accepts only ARP, Ethernet heartbeats, and neighbour solicitations and advertisements.
+#: The kernel also delivers the frames of every VLAN on the cable, with their 802.1Q or 802.1ad tag stripped.
+#: The filter drops those frames, because they belong to other networks.
 _FILTER = (
-    # Check this first: on a VLAN's own port, older kernels leave the tag's value behind.
+    # Check first whether a VLAN tag is present, because older kernels leave a stale tag value on VLAN ports.
     (0x20, 0, 0, _SKF_AD_VLAN_TAG_PRESENT),
     (0x15, 2, 0, 0),  # untagged: go on with the EtherType
     (0x20, 0, 0, _SKF_AD_VLAN_TAG),
-    (0x45, 10, 0, 0x0FFF),  # any VLAN but 0, which only carries a priority: drop
+    (0x45, 10, 0, 0x0FFF),  # drop every VLAN except VLAN 0, which only carries a priority
     (0x28, 0, 0, 12),  # load EtherType
     (0x15, 7, 0, 0x0806),  # ARP: accept
-    (0x15, 6, 0, ETHERTYPE_HEARTBEAT),  # accept
+    (0x15, 6, 0, ETHERTYPE_HEARTBEAT),  # accept Ethernet heartbeats
     (0x15, 0, 6, 0x86DD),  # not IPv6: drop
     (0x30, 0, 0, 20),  # load next header
     (0x15, 0, 4, 58),  # not ICMPv6: drop
@@ -63,7 +63,7 @@ class AddressClaim:
 
 @dataclass(frozen=True, slots=True)
 class OtherFrame:
-    """Any other frame of neighbour traffic. It shows that ``mac`` is alive."""
+    """An ARP or neighbour-discovery frame that claims no address. It shows that ``mac`` is alive."""
 
     mac: bytes
 

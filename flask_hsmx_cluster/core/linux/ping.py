@@ -22,9 +22,9 @@ _ETH_IPV6 = 0x86DD
 _SOL_PACKET = 263
 _PACKET_IGNORE_OUTGOING = 23
 _PORTAL_PORT = 80
-#: Above Linux's ephemeral port range.
+#: The TCP source port of probes, which lies above Linux's ephemeral port range.
 _SOURCE_PORT = 61999
-#: Offsets of the token in an IPv4 or IPv6 reply: the echo's id and sequence, or TCP's acknowledgement number.
+#: The offsets at which replies repeat our probe's identifier: ICMP id and sequence, or TCP acknowledgement.
 _TOKEN_AT = (24, 28, 44, 48)
 _MAX_ANSWERS = 512
 _DONT_FRAGMENT = 0x4000
@@ -50,7 +50,7 @@ class EchoSocket:
         self._token = 1 + secrets.randbelow(2**32 - 1)
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK, socket.htons(_ETH_ALL))
         self._socket.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
-        # Classic BPF: load a word, and accept the packet if it is the token.
+        # This classic BPF filter accepts a packet only if it has our probe's identifier at one of these offsets.
         program = [line for at in _TOKEN_AT for line in ((0x20, 0, 0, at), (0x15, 0, 1, self._token), (0x06, 0, 0, 64))]
         program.append((0x06, 0, 0, 0))
         attach_filter(self._socket, program)
@@ -63,7 +63,7 @@ class EchoSocket:
     def ask(self, echo: EchoRequest, insist: bool) -> bool:
         """Send a ping; False if sending fails.
 
-        :param insist: announce our MAC first and also send a SYN to the portal, since a firewall may drop pings.
+        :param insist: also announce our MAC first and send a TCP SYN to the portal, because a firewall may drop pings.
         """
         try:
             for ethertype, packet in _build_packets_cached(echo, self._token, insist):
@@ -77,7 +77,7 @@ class EchoSocket:
         return {packet[12:16] if packet[:1] == b"\x45" else packet[8:24] for packet in self._inbox.take(_MAX_ANSWERS)}
 
 
-@lru_cache(maxsize=64)  # the same pings are sent each second
+@lru_cache(maxsize=64)  # cached, because the same pings are sent each second
 def _build_packets_cached(echo: EchoRequest, token: int, insist: bool) -> tuple[tuple[int, bytes], ...]:
     return tuple(build_packets(echo, token, insist))
 

@@ -97,7 +97,7 @@ def _make_printable(name: str | bytes) -> str:
 PORT_SYSCTLS = (
     ("arp_ignore", "1"),  # never answer for a port without carrier through another port (hard case ``kernel``)
     ("arp_announce", "2"),
-    ("arp_filter", "0"),  # otherwise only the device with the route to a guest answers ARP
+    ("arp_filter", "0"),  # with the filter on, only the device that has the route to a guest would answer ARP
     ("promote_secondaries", "1"),  # an expiring lease must not remove the port's own addresses (hard case ``expiry``)
 )
 
@@ -146,7 +146,7 @@ def has_proxy_entries() -> bool:
     """Return whether ``ip neigh show proxy`` lists anything, for IPv4 or IPv6."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_LIST_PROXIES)
-        reply = kernel.recv(4096, socket.MSG_DONTWAIT)  # the kernel has answered within ``send``
+        reply = kernel.recv(4096, socket.MSG_DONTWAIT)  # no wait is needed, because the kernel answers during ``send``
     return any(kind == _RTM_NEWNEIGH for kind, _sequence, _body in split_messages(reply))
 
 

@@ -16,7 +16,7 @@ from ipaddress import IPv6Address, IPv6Interface, IPv6Network
 from ...errors import NetworkError, cause_of
 from ..i18n.sentence import Sentence
 
-#: Three times the longest advertisement interval (RFC 4861).
+#: The router lifetime is three times the longest advertisement interval (RFC 4861).
 ROUTER_LIFETIME_S = 1800
 #: Preferred and valid lifetime of a prefix (RFC 9096).
 PREFERRED_LIFETIME_S = 2700
@@ -181,7 +181,7 @@ class AdvertisingSocket:
                 break
             control = {kind: value for _level, kind, value in ancillary}
             if control.get(socket.IPV6_HOPLIMIT) != struct.pack("=i", 255):
-                continue  # routed from another network
+                continue  # ignore a message that was routed here from another network
             _address, index = _PKTINFO.unpack(control.get(socket.IPV6_PKTINFO, bytes(_PKTINFO.size)))
             if message := parse(data, sender[0].partition("%")[0], index):
                 received.append(message)

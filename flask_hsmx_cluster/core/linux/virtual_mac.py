@@ -39,7 +39,7 @@ def device_name(port: str) -> str:
 
 
 def is_virtual(port: Port) -> bool:
-    """Return whether this is one of our macvlans, which users cannot select."""
+    """Return whether an interface is a macvlan that this package created. Users cannot select such interfaces."""
     return port.kind == "macvlan" and port.name.startswith(_PREFIX)
 
 
