@@ -16,7 +16,10 @@ SpanName = Annotated[str, one_of(*SPANS)]
 
 
 class OutageJson(TypedDict):
-    """How long no gateway served: ``until`` the gateway ``node`` announced the addresses, or decided to take over."""
+    """The time during a failover in which no gateway served.
+
+    ``until`` names the end of the measurement: the gateway ``node`` announced the addresses, or decided to take over.
+    """
 
     ms: int
     until: Literal["announcement", "decision"]
@@ -25,7 +28,10 @@ class OutageJson(TypedDict):
 
 @named("Incident")
 class IncidentSummary(TypedDict):
-    """An incident, described by its main event. ``more`` counts nearby incidents that share its timeline mark."""
+    """An incident, described by its main event.
+
+    ``more`` counts the nearby incidents that share this incident's marker on the timeline.
+    """
 
     id: str
     at: str
@@ -87,7 +93,11 @@ class History(IncidentList):
 
 
 class IncidentEvent(EventJson):
-    """``offset_ms`` is how far its gateway's clock was ahead of this one. ``lead`` marks the incident's main event."""
+    """One event of an incident.
+
+    ``offset_ms`` is how far the recording gateway's clock was ahead of this gateway's clock. ``lead`` is true for the
+    incident's main event.
+    """
 
     offset_ms: int
     node_id: str
@@ -116,7 +126,7 @@ class GraphPoint(TypedDict):
 
 
 class Graphs(TypedDict):
-    """``series`` holds the points of each metric, by its name."""
+    """The data of the history graphs. ``series`` maps each metric's name to its points."""
 
     span: str
     since: str
@@ -126,7 +136,10 @@ class Graphs(TypedDict):
 
 
 class SupportPart(TypedDict):
-    """``content`` is redacted JSON of any form: the other gateway may run another version."""
+    """One part of the support file, with secrets removed.
+
+    ``content`` may be any JSON value, because the other gateway may run another version.
+    """
 
     content: object
 

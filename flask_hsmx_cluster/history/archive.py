@@ -29,13 +29,13 @@ T = TypeVar("T")
 Table = Literal["event", "sample"]
 
 FILE_NAME = "history.sqlite"
-#: Rows kept for each gateway. The samples last 32 days, at one a minute.
+#: The maximum number of rows kept for each gateway. At one sample a minute, the samples cover 32 days.
 MAX_ROWS: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
 #: The number of gateways whose rows are stored: both members, and the most recently replaced gateway.
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
-#: The latest time that is accepted, s: the year 3000.
+#: The latest accepted Unix timestamp, which is in the year 3000.
 MAX_TIME = 32_503_680_000
 _SCHEMA = """
 BEGIN;
@@ -48,7 +48,7 @@ CREATE TABLE cluster (id TEXT, node TEXT, after INTEGER);
 PRAGMA user_version = 1;
 COMMIT;
 """
-#: SQLite has no checksums, so a failing disk can change a time unnoticed.
+#: Rows with an implausible time are skipped, because SQLite does not detect values that a failing disk has corrupted.
 _HAS_VALID_TIME = f"at BETWEEN 0 AND {MAX_TIME}"
 _OF_NODE = "gateway = (SELECT number FROM gateway WHERE node = ?)"
 
@@ -59,7 +59,10 @@ _Line = Annotated[str, max_length(500)]
 
 
 class ArchivedEvent(TypedDict):
-    """An event of either gateway. ``offset_ms`` is how far the other gateway's clock was ahead at the copy."""
+    """A stored event of either gateway.
+
+    ``offset_ms`` is how far the other gateway's clock was ahead when the event was copied from that gateway.
+    """
 
     id: RowId
     at: _Name
@@ -89,10 +92,10 @@ def to_event_json(event: ArchivedEvent) -> EventJson:
 class Sample(NamedTuple):
     """A gateway's state at one time.
 
-    :param id: rises with each sample of a gateway.
-    :param peer_role: the other gateway's role as this one heard it.
+    :param id: a number that increases with each sample of the same gateway.
+    :param peer_role: the other gateway's role, according to its heartbeats.
     :param off_since: the time of the last record, if the agent has not run between then and this sample.
-    :param edge: a role may have changed since the previous sample. The timeline reads only these samples.
+    :param edge: whether a role may have changed since the previous sample. The timeline reads only such samples.
     """
 
     id: int
@@ -123,9 +126,9 @@ class EventHeader(NamedTuple):
 
 
 class RecordedCluster(NamedTuple):
-    """The cluster whose history the file holds.
+    """The cluster that the history file belongs to.
 
-    :param after: id of the last event that this gateway, ``node``, recorded before it joined that cluster.
+    :param after: the id of the last event that this gateway recorded before it joined the cluster.
     """
 
     cluster: str = ""
@@ -143,13 +146,13 @@ class Archive:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.changes = 0  #: counts the writes that can change the timeline; most samples cannot
+        self.changes = 0  #: The number of writes so far that may have changed the timeline.
         self._lock = threading.Lock()
 
     def add(
         self, node: str, events: Sequence[tuple[float, ArchivedEvent | EventJson]] = (), samples: Sequence[Sample] = ()
     ) -> None:
-        """Store a gateway's events, each with its time, and its samples. Drop the oldest rows beyond the limits."""
+        """Store a gateway's events and samples, and delete its oldest rows if there are too many."""
 
         def write(db: sqlite3.Connection) -> None:
             number = _get_gateway_number(db, node)
@@ -184,7 +187,7 @@ class Archive:
             self._run_with_recovery(write)
 
     def rewind(self, table: Table, node: str, newest: int) -> None:
-        """Delete a gateway's rows after an id. A gateway that was restored from a backup reuses those ids."""
+        """Delete a gateway's rows after an id, because a gateway restored from a backup reuses those ids."""
         self._fetch_rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
 
@@ -206,15 +209,15 @@ class Archive:
         self._run_with_recovery(write)
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
-        """Return id and time of a gateway's last row; zeros if it has none."""
+        """Return the id and the time of a gateway's newest row in a table, or zeros if there is no row."""
         return self._run_with_recovery(lambda db: _fetch_newest(db, table, node))
 
     def get_newest_ids(self, node: str) -> dict[str, int]:
-        """Return the id of a gateway's last row, by table."""
+        """Return the ids of a gateway's newest event and newest sample, keyed by table name."""
         return self._run_with_recovery(lambda db: {table: _fetch_newest(db, table, node)[0] for table in MAX_ROWS})
 
     def headers(self) -> list[EventHeader]:
-        """Return the headers of all events, by gateway and id."""
+        """Return the headers of all events, sorted by gateway and id."""
         query = (
             "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
             f"WHERE {_HAS_VALID_TIME} ORDER BY gateway, id"
@@ -256,7 +259,7 @@ class Archive:
         return self._fetch_samples("edge ORDER BY id", node)
 
     def aggregate(self, since: float, until: float, step_s: int) -> list[Any]:
-        """Return for each step with samples: its number, then the mean and the maximum of each metric."""
+        """Return one row per time interval: the interval's index, then the mean and the maximum of each metric."""
         values = ", ".join(f"round(avg({name}), 3), max({name})" for name in METRICS)
         return self._fetch_rows(
             f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
@@ -310,7 +313,10 @@ def _fetch_newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int,
 
 
 def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
-    """Return a gateway's number in the file. A new gateway replaces the one whose last sample is the oldest."""
+    """Return the number that identifies a gateway in the history file.
+
+    If the file has no room for a new gateway, the gateway whose last sample is the oldest is removed.
+    """
     numbers: dict[str, int] = dict(
         db.execute("SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC")
     )

@@ -32,7 +32,7 @@ from ..signals import event_recorded
 from . import api, support_file, text
 from .config import INCIDENT_ID, SPANS
 
-#: Polling interval for events, s.
+#: Polling interval for events, in seconds.
 WATCH_INTERVAL_S = 2.0
 _span_option = click.option(
     "--span", type=click.Choice(list(SPANS)), default="day", show_default=True, help="The time span that ends now."
@@ -71,7 +71,7 @@ def watch(after: int | None, once: bool) -> None:
         while True:
             try:
                 after = state().send_events(after)
-            except ClusterError:  # the agent restarts, or waits for the repair of its store
+            except ClusterError:  # The agent is restarting, or is waiting until its store is repaired.
                 if once:
                     raise
             if once:

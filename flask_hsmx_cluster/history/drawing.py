@@ -10,7 +10,7 @@ from ..core.i18n.translate import format_time, local_time
 from . import text
 from .api import GapJson, GraphPoint, Graphs, History, PeriodJson
 
-#: Minimum width of a bar, percent, so that a one-minute outage stays visible.
+#: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
 #: Minimum of each graph's upper limit, so that noise does not look like a fault.
 _MIN_SCALE = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
@@ -49,7 +49,7 @@ class Axis:
     def ticks(self) -> list[Tick]:
         """Return the axis labels, at round times in the user's time zone."""
         start = local_time(self._since).replace(minute=0, second=0, microsecond=0)
-        if self._span == "hour":  # counted in seconds, because local times repeat when summer time ends
+        if self._span == "hour":  # Ticks are computed from Unix time, because local times repeat when summer time ends.
             times = [start.timestamp() + 600 * count for count in range(13)]
         else:
             step = {"day": timedelta(hours=3), "week": timedelta(days=1), "month": timedelta(days=4)}[self._span]
@@ -61,9 +61,9 @@ class Axis:
         ]
 
     def bars(self, periods: list[PeriodJson]) -> list[Bar]:
-        """Return a lane's bars, the short ones last so that they are on top.
+        """Return the bars of one gateway's timeline row, with the short bars last so that they are drawn on top.
 
-        The current bar reaches the edge, so that an open page has nothing new to load as it grows.
+        The current period's bar extends to the end of the axis, so an open page need not reload as time passes.
         """
         ends = [*(period["until"] for period in periods[:-1]), None]
         bars = [
@@ -74,7 +74,7 @@ class Axis:
         return sorted(bars, key=lambda bar: -bar.width)
 
     def bar(self, gap: GapJson) -> Bar:
-        """Return the bar of a time without any active gateway."""
+        """Return the timeline bar for a period without any active gateway."""
         return self._place_bar("gap", gap["since"], gap["until"])
 
     def _place_bar(self, state: str, since: str, until: str | None) -> Bar:
@@ -86,9 +86,10 @@ class Axis:
 class Graph(NamedTuple):
     """The SVG data of one metric's graph, in a box of 100 by 100.
 
-    :param mean: the path of the line; ``peaks``: the path of the area up to each step's maximum.
-    :param scale: the labels of the top and of the middle.
-    :param summary: its figures as label and value; empty if there is no sample.
+    :param mean: the SVG path of the line through the mean values.
+    :param peaks: the SVG path of the area below the maximum values.
+    :param scale: the labels at the top and in the middle of the vertical axis.
+    :param summary: the graph's key figures as pairs of label and value. It is empty if there is no sample.
     """
 
     name: str

@@ -14,15 +14,16 @@ from .api import GapJson
 from .archive import ArchivedEvent, EventHeader
 from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
 
-#: Minimum duration of a listed gap, s. Shorter gaps are normal failovers or clock errors.
+#: Minimum duration of a listed gap, in seconds. Shorter gaps are normal failovers or clock errors.
 MIN_DURATION_S = 5.0
 
 
 class Lane(NamedTuple):
     """One gateway's row in the timeline: its state changes over time.
 
-    :param recorded_until: the time of its own last record. Its later states are only what the other gateway heard.
-    :param member: it belongs to the cluster now. A former member's lane only tells when it was active.
+    :param recorded_until: the time of the gateway's own last record. Later states are what the other gateway observed.
+    :param member: whether the gateway still belongs to the cluster. A former member's row only shows when it was
+        active.
     """
 
     points: list[Point]
@@ -34,10 +35,10 @@ class Lane(NamedTuple):
 class Gap:
     """A time without any active gateway.
 
-    :param until: infinite while it lasts.
-    :param all_off: no agent ran at its start. Otherwise a gateway was passive.
+    :param until: the end of the gap, or infinity if the gap has not ended.
+    :param all_off: whether both agents were down when the gap began. Otherwise at least one gateway was passive.
     :param confirmed: False if a gateway may have been active, because its own record is missing.
-    :param ending: the takeover that ended it and the announcement, as far as they are recorded.
+    :param ending: the recorded events of the takeover and of the address announcement that ended the gap.
     """
 
     since: float
@@ -70,7 +71,7 @@ def find_gaps(lanes: Sequence[Lane], events: Sequence[EventHeader]) -> list[Gap]
 
 
 def correct_gaps(gaps: Sequence[Gap], bodies: Mapping[EventHeader, ArchivedEvent]) -> Iterator[Gap]:
-    """Yield the gaps, shortened by the time in which the virtual IPs still answered without a running agent."""
+    """Yield the periods without an active gateway, minus the time in which the virtual IPs still answered."""
     for gap in gaps:
         if any(reasons.is_due_to(bodies[event]["text"], reasons.RESUMED) for event in gap.ending if event in bodies):
             continue

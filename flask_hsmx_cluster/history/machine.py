@@ -14,7 +14,7 @@ from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"
 JOURNAL_LINES = 3000
-#: Limit of a log, bytes of JSON.
+#: The maximum size of a log in the support file, in bytes of JSON.
 MAX_LOG_BYTES = 200_000
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
@@ -52,7 +52,7 @@ def versions(firmware: str) -> Versions:
 
 
 def journal() -> list[str]:
-    """Return the last lines of the unit's journal; none if this user may not read it."""
+    """Return the last lines of the agent's systemd journal, or an empty list if this user may not read it."""
     command = [
         "journalctl",
         "--quiet",
@@ -70,7 +70,7 @@ def journal() -> list[str]:
 
 
 def tail(lines: list[str]) -> list[str]:
-    """Return the last lines that fit into the limit."""
+    """Return as many of the last log lines as fit into ``MAX_LOG_BYTES``."""
     size = 0
     for count, line in enumerate(reversed(lines)):
         if (size := size + len(json.dumps(line))) > MAX_LOG_BYTES:

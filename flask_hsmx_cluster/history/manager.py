@@ -27,13 +27,13 @@ from .recorder import SAMPLE_INTERVAL_S, Recorder
 from .timeline import Incident, Point, Record, iso
 
 COPY_JOB = "copy history"
-#: Interval of the copy job after startup, and while the peer has more rows to copy, s.
+#: Seconds between copies of the peer's history just after startup, and while more rows are left to copy.
 CATCH_UP_INTERVAL_S = 5.0
-#: Pages copied in one run of the job.
+#: The maximum number of history pages that the copy job fetches in one run.
 PAGES_PER_RUN = 10
-#: A history request triggers the copy job if the last copy is older than this, s.
+#: A history request triggers the copy job if the last copy is older than this, in seconds.
 MAX_COPY_AGE_S = 10.0
-#: Limits of the events in one incident: their number, and their characters.
+#: The maximum number of events shown for one incident, and their maximum total length in characters.
 MAX_INCIDENT_EVENTS = 300
 MAX_INCIDENT_SIZE = 120_000
 #: Maximum number of listed periods without an active gateway; the newest are listed.
@@ -44,7 +44,7 @@ _NO_RECORD = Record((), (), 0.0)
 class _Timeline(NamedTuple):
     """The cached part of the history, which changes only when a new record is stored.
 
-    :param lanes: by a member's id and name.
+    :param lanes: the state changes of each member gateway, keyed by its node id and name.
     """
 
     lanes: dict[tuple[str, str], list[Point]]
@@ -55,7 +55,7 @@ class _Timeline(NamedTuple):
 class HistoryManager(Manager):
     """Records samples, copies the peer's history, and answers history requests.
 
-    :param wake: runs a job now.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
     def __init__(
@@ -121,10 +121,11 @@ class HistoryManager(Manager):
     def refresh(self, wait: bool = False) -> str:
         """Update the history file before it is read. Return why rows of the peer may be missing, or "".
 
-        :param wait: ask the other gateway now if it is heard, instead of leaving that to the job.
+        :param wait: whether to fetch a reachable peer's rows now, instead of leaving that to the periodic job.
         """
         snapshot = self._heartbeat.snapshot()
-        with suppress(ClusterError):  # a full disk: the jobs report it, and the stored rows can still be read
+        # If the disk is full, the stored rows are still readable. The periodic jobs report the error.
+        with suppress(ClusterError):
             self._recorder.sample(snapshot, only_changes=True)
             self._recorder.copy_own_events(pages=2)
             if wait:
@@ -188,7 +189,7 @@ class HistoryManager(Manager):
         )
 
     def _build_lanes(self, members: Sequence[str], headers: Sequence[EventHeader], until: float) -> dict[str, Lane]:
-        """Return the lanes of the members and of former members, by id."""
+        """Return the timeline row of each current and former member gateway, keyed by node id."""
         records = {node: self._load_record(node, headers) for node in {*members, *(header.node for header in headers)}}
         lanes = {}
         for node, record in records.items():
@@ -224,7 +225,7 @@ class HistoryManager(Manager):
 
     @handles(api.GetIncident)
     def get_incident(self, request: api.GetIncident) -> api.IncidentDetails:
-        """Return the incident to which an event belongs. A bare id names an event of this gateway.
+        """Return the incident that an event belongs to. An id without a gateway prefix means an event of this gateway.
 
         :raises RequestRefused: there is no such event.
         """
@@ -266,7 +267,7 @@ class HistoryManager(Manager):
 
     @handles(api.GetGraphs)
     def get_graphs(self, request: api.GetGraphs) -> api.Graphs:
-        """Return mean and maximum of each metric for each step in which either gateway took a sample."""
+        """Return the mean and the maximum of each metric for every time interval that has a sample."""
         self.refresh()
         span = SPANS[request.span]
         since, until = span.window(time.time())

@@ -25,7 +25,10 @@ class NewestIds(TypedDict):
 
 
 class HistoryPage(TypedDict):
-    """A page of events and samples. ``received`` and ``sent`` time the request and reply on the sender's clock."""
+    """A page of a gateway's events and samples.
+
+    ``received`` is when that gateway received the request, and ``sent`` is when it replied, both on its own clock.
+    """
 
     newest: NewestIds
     events: Annotated[list[ArchivedEvent], max_length(MAX_ROWS["event"])]

@@ -21,10 +21,9 @@ from .archive import MAX_ROWS, MAX_TIME, Archive, RecordedCluster, Sample, Table
 from .peer_api import MAX_PAGE_SAMPLES, GetHistoryPage, HistoryPage
 
 SAMPLE_INTERVAL_S = 60.0
-#: A longer pause between two samples means that the agent did not run, s.
+#: If two samples are more than this many seconds apart, the agent is considered to have been down in between.
 MAX_SAMPLE_GAP_S = 150.0
-#: A sample is marked as an edge (a possible role change) at least this often, s. That corrects the timeline after a
-#: clock step.
+#: A sample is flagged as a possible role change at least this often, so that the timeline recovers from a clock jump.
 EDGE_INTERVAL_S = 3600.0
 #: Maximum number of samples buffered in memory while the disk is full.
 MAX_PENDING_SAMPLES = 1440
@@ -48,12 +47,12 @@ class Recorder:
         self._lock = threading.Lock()
         self._started_at = time.time()
         self._last_sample: Sample | None = None
-        self._sampled_at = 0.0  # boot time
-        self._edge_at = 0.0  # boot time
-        self._event_count = -1  # the node store's count of events at the last sample
-        # The event count of the node store and the change count of the archive at the last complete copy.
+        self._sampled_at = 0.0  # when the last sample was taken, in seconds on the boot clock
+        self._edge_at = 0.0  # when a possible role change was last flagged, in seconds on the boot clock
+        self._event_count = -1  # how many events the node store had recorded at the last sample
+        # These counters of the node store and the archive show whether anything has changed since the last full copy.
         self._copied_at_counts = (-1, -1)
-        # this gateway's id, and the last event from before it had that id
+        # These hold this gateway's node id, and the id of the last event recorded under a previous node id.
         self._node = ""
         self._last_inherited_id = 0
         self._recorded_cluster: RecordedCluster | None = None  # cached from the archive
@@ -102,7 +101,7 @@ class Recorder:
             self.pending.clear()
 
     def _resume_after_restart(self) -> tuple[int, float | None]:
-        """Return the id of the previous agent's last sample, and the time of its last record. Record the start."""
+        """Record the agent's start, and return the last sample id and the last recorded time from before it."""
         number, at = self._archive.newest("sample", self._cluster.node_id)
         if not number:
             return 0, None
@@ -159,14 +158,15 @@ class Recorder:
             node = self._cluster.node_id
             recorded_cluster = self._recorded_cluster or self._archive.recorded_cluster()
             if settings is not None and (cluster := settings.cluster_id) != recorded_cluster.cluster:
-                # Nothing was copied since the cluster changed. Some events from before leaving may still be uncopied.
+                # No event has been copied since the cluster changed, so events of the previous cluster may be left.
                 copied = self._archive.newest("event", node)[0]
                 latest = self._store.events(STORE_PAGE_EVENTS)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if recorded_cluster.cluster else 0
                 self._archive.enter_cluster(RecordedCluster(cluster, node, after), drop=bool(recorded_cluster.cluster))
                 if recorded_cluster.cluster:
-                    self._edge_at = -math.inf  # make the next sample an edge: the timeline reads only edges
+                    # This flags the next sample as a possible role change, so that the timeline reads it.
+                    self._edge_at = -math.inf
                 recorded_cluster = RecordedCluster(cluster, node, after)
             self._recorded_cluster = recorded_cluster
             return recorded_cluster.after if recorded_cluster.node == node else 0
@@ -227,7 +227,7 @@ class Recorder:
 
 
 def _read_metrics(snapshot: Snapshot) -> tuple[float | None, float | None, int | None, int | None]:
-    """Return round trip and loss of the worst path, and on the active gateway the replication metrics."""
+    """Return the worst round-trip time and packet loss, and, on the active gateway, the replication metrics."""
     paths = [path for path in snapshot["paths"] if path["state"] != "unknown"]
     follower = snapshot["data"]["follower"]
     return (

@@ -36,7 +36,7 @@ from .timeline import iso
 
 #: Log lines kept in memory.
 MAX_LOG_LINES = 500
-#: Limits in bytes of JSON: of a page of events, and of any part.
+#: The maximum sizes of a page of events and of any part of the support file, in bytes of JSON.
 MAX_EVENTS_BYTES = 400_000
 MAX_PART_BYTES = 600_000
 #: Keys of the configuration that are shown. Others, such as commands and URLs, may hold secrets in any form.
@@ -132,7 +132,7 @@ class SupportParts:
         return self._redact(self._readers[request.part]())
 
     def _read_events(self, of_peer: bool, after: int) -> SupportPart:
-        """Return the page of a gateway's events after an id. The history file has those of both gateways."""
+        """Return one page of either gateway's events after an id, read from the local history file."""
         if not after:
             self._history.refresh(wait=of_peer)
         node = self._rpc.peer().node_id if of_peer else self._cluster.node_id
@@ -149,7 +149,7 @@ class SupportParts:
         return part
 
     def _collect_secrets(self) -> set[str]:
-        """Return every secret that this agent knows. Old events and log lines may quote those of former revisions."""
+        """Return every secret that this agent knows, including those of earlier settings, which old logs may quote."""
         store = self._store
         config = self._config
         revision_state = self._cluster.revision_state()
@@ -163,7 +163,7 @@ class SupportParts:
         )
         former = {}
         for digest in store.revisions.list_stored_revisions(revision_state.lineage if revision_state else ()).values():
-            with suppress(ClusterError):  # a damaged revision must not prevent the file
+            with suppress(ClusterError):  # A damaged settings revision must not prevent the support file.
                 former[digest] = (
                     self._secrets_by_revision[digest]
                     if digest in self._secrets_by_revision

@@ -21,7 +21,7 @@ from . import machine
 from .api import GetGraphs, GetSupportPart, Graphs, MissingPart, SupportFile, SupportGateway
 from .config import SUPPORT_PARTS
 
-#: The other gateway is not asked for further parts after this time, s. A web worker must not be held for long.
+#: After this many seconds the peer is asked for no more parts, so that the web worker is not blocked for long.
 PEER_TIMEOUT_S = 12.0
 #: Maximum number of event pages per gateway.
 MAX_PAGES = 40
@@ -138,7 +138,7 @@ def collect() -> SupportFile:
 
 
 def _add_without_agent(content: SupportFile, failure: ClusterError) -> None:
-    """Add the agent's error, and those missing parts of this gateway that this process can read itself."""
+    """Add the agent's error to the support file, and the parts that can be collected without the agent."""
     own = content["gateways"][0]
     secrets = _find_secrets()
     added = set()

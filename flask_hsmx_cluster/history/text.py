@@ -76,7 +76,7 @@ def describe_outage_method(incident: IncidentSummary) -> str:
 
 
 def describe_mark(incident: IncidentSummary) -> str:
-    """Return the label of an incident's mark on the timeline."""
+    """Return the label of the marker that shows an incident on the timeline."""
     label = _("%(time)s: %(title)s", time=format_time(incident["at"]), title=describe_incident(incident))
     if not incident["more"]:
         return label
@@ -107,7 +107,7 @@ def describe_lane(lane: LaneJson) -> str:
 
 
 def describe_gap(gap: GapJson) -> str:
-    """Return the title of a time without any active gateway."""
+    """Return the heading for a period without any active gateway."""
     if gap["until"] is None:
         return _("No gateway is active") if gap["confirmed"] else _("No gateway is known to be active")
     length = format_duration(seconds_between(gap["since"], gap["until"]))

@@ -16,26 +16,26 @@ from ..core.i18n.sentence import Sentence
 from .api import IncidentSummary, OutageJson, PeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
 
-#: Notable events belong to one incident if they are at most this far apart, s.
+#: Notable events belong to one incident if they are at most this far apart, in seconds.
 MAX_INCIDENT_GAP_S = 120.0
-#: Maximum duration of an incident, s. A link that flaps all night gives several incidents.
+#: Maximum duration of an incident, in seconds. A link that flaps all night gives several incidents.
 MAX_INCIDENT_S = 900.0
-#: An incident also shows the events this long before and after it, s.
+#: An incident also shows the events this long before and after it, in seconds.
 CONTEXT_MARGIN_S = 30.0
-#: The two events of one handover are at most this far apart, s.
+#: The two events of one handover are at most this far apart, in seconds.
 MAX_HANDOVER_S = 1.0
-#: After a takeover from a dead peer, the loss of the peer is recorded within this time, s.
+#: After a takeover from a dead peer, the loss of the peer is recorded within this time, in seconds.
 MAX_LOSS_DELAY_S = 10.0
-#: Alarms raised within JOIN_MARGIN_S of a join are no incident if they clear within MAX_CATCH_UP_S.
+#: An alarm raised within JOIN_MARGIN_S of a gateway's join is not an incident if it clears within MAX_CATCH_UP_S.
 JOIN_MARGIN_S = 5.0
 MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
-#: Maximum number of marks on the timeline, so that the marks stay large enough to tap.
+#: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
 MAX_MARKS = 16
 #: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
 _SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
-#: What an event says about the role of its own gateway, and about the role of the other one.
+#: These map an event's kind to the role that it implies for the recording gateway, and for that gateway's peer.
 _OWN_ROLE = {"active": "active", "passive": "passive"}
 _PEER_ROLE = {
     "active": "passive",
@@ -45,17 +45,17 @@ _PEER_ROLE = {
     "peer_restarts": "off",
     "peer_back": "passive",
 }
-#: The states of a lane by role. Any other role is ``unknown``: there is no record, or no cluster.
+#: Maps a gateway's role to the state that the timeline shows. Any other role is shown as ``unknown``.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
-#: Patterns that find the outage in an event's text, most exact first. Version 0.1.0 reports only the time until the
-#: takeover decision.
+#: Patterns that extract the outage duration from an event's text, the most precise first.
+#: Events of version 0.1.0 report only the time until the takeover decision.
 _OUTAGE_PATTERNS = (
     ("announced", re.compile(r"(\d{1,12}) ms")),
     ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
 )
-#: How long a stopped rehearsal tries to fail back, s.
+#: How long a stopped rehearsal tries to fail back, in seconds.
 MAX_REHEARSAL_FAILBACK_S = 60.0
-#: How long after each of its events a rehearsal may still move the role, s.
+#: For each kind of rehearsal event: how many seconds later the rehearsal may still cause a failover.
 _REHEARSAL_TAIL_S = {
     "rehearsal_begun": MAX_INCIDENT_S,
     "rehearsal_stopped": MAX_REHEARSAL_FAILBACK_S,
@@ -67,7 +67,7 @@ Point = tuple[float, str]
 
 
 def iso(at: float) -> str:
-    """Format a Unix time as an ISO timestamp, as events have it."""
+    """Format a Unix time as an ISO 8601 timestamp in UTC, with milliseconds."""
     return datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds")
 
 
@@ -126,7 +126,7 @@ def _append_state_change(points: list[Point], at: float, state: str) -> None:
 
 
 def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
-    """Return the changes of state that one gateway has recorded; ``gap`` where its agent did not run."""
+    """Return the state changes that one gateway has recorded. The state is ``gap`` while its agent was down."""
     if not record.edges:
         return []
     sampled: list[Point] = []
@@ -144,7 +144,7 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
         if (state, later) == (
             "passive",
             "off",
-        ) and then - at < MAX_LOSS_DELAY_S:  # this gateway took over from a dead one
+        ) and then - at < MAX_LOSS_DELAY_S:  # This gateway took over from a dead peer.
             exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
@@ -165,7 +165,7 @@ def _is_handover(event: EventHeader) -> bool:
 
 
 def _drop_overwritten(points: Iterable[Point]) -> list[Point]:
-    """Return the points in strictly rising time. After the clock was set back, the newer record wins."""
+    """Return the state changes in time order. If the clock was set back, later records replace those they overlap."""
     rising: list[Point] = []
     for point in points:
         while rising and rising[-1][0] > point[0]:
@@ -182,7 +182,7 @@ class Incident:
     """A group of notable events in close succession, with at most one failover.
 
     :param moves: the events that show the failover.
-    :param during_rehearsal: the failover happened while a rehearsal ran. A fault may have caused it nevertheless.
+    :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     """
 
     events: list[EventHeader]
@@ -252,10 +252,10 @@ def _rank_severity(event: EventHeader) -> int:
 
 
 def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
-    """Return both gateways' events by time.
+    """Return both gateways' events sorted by time.
 
-    In a handover one gateway releases the role before the other one takes it. The two events are milliseconds apart,
-    which is less than the clocks can be compared, so their known order overrides their times.
+    The clocks are too imprecise to order the two events of a handover. So the release of the active role is always
+    sorted before the takeover.
     """
     events = sorted(headers)
     for index, event in enumerate(events):
@@ -295,7 +295,7 @@ def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
     """Return the events of failovers. Creating the cluster and restarting an agent also record ``active``."""
     moves = set()
     latest = dict[str, EventHeader]()
-    last_active = None  # the gateway that was active last; "": it has given the role up
+    last_active = None  # the node id of the last active gateway, or "" once it has released the role
     for event in events:
         if event.kind == "active":
             if last_active not in (None, event.node):
@@ -336,7 +336,7 @@ def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> b
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
     if not moved and any(map(_is_handover, incident.moves)):
-        # Both gateways were alive at a handover, and its effects show at once.
+        # A handover takes effect at once, so a lost peer or a much later event has a different cause.
         return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_MARGIN_S
     if event.kind == "announced":
         return any(move.kind == "announced" for move in incident.moves)
@@ -345,7 +345,10 @@ def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> b
 
 
 def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventHeader]:
-    """Remove and return an incident's last events if they lead up to a later event, as a link alarm does."""
+    """Remove and return an incident's last events if they are closer to the next incident's event.
+
+    For example, a link alarm just before a second failover belongs to that second failover.
+    """
     boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_MARGIN_S)
     index = bisect_right(incident.events, boundary, key=_AT)
     precursors = incident.events[index:]
@@ -367,7 +370,7 @@ def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader])
 
 
 def choose_marks(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
-    """Choose the incidents to mark on the timeline, each with the number of nearby incidents that it hides."""
+    """Choose the incidents that get a marker on the timeline, each with the number of nearby incidents it covers."""
     chosen: dict[float, tuple[Incident, int]] = {}
     for incident in sorted(incidents, key=_rank_incident, reverse=True):
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
@@ -383,7 +386,7 @@ def _rank_incident(incident: Incident) -> tuple[bool, int, bool, float]:
 
 
 def find_context(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:
-    """Return the events around an incident, and around the end of each of its alarms, which may be hours later."""
+    """Return the events that happened around an incident, and around the time when each of its alarms cleared."""
     windows = [(incident.at, incident.events[-1].at)]
     raised = {(event.node, event.kind): event.id for event in incident.events if event.kind.startswith("alarm_")}
     for event in events[bisect_right(events, incident.at, key=_AT) :]:
@@ -391,7 +394,7 @@ def find_context(incident: Incident, events: Sequence[EventHeader]) -> list[Even
             break
         if event.id > raised.get((event.node, event.kind), event.id):
             del raised[event.node, event.kind]
-            # The alarm was cleared; any other severity means that a restarted agent raised it again.
+            # An "info" event means that the alarm was cleared, not raised again by a restarted agent.
             if event.severity == "info":
                 windows.append((event.at, event.at))
     indexes = {

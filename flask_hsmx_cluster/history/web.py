@@ -20,7 +20,7 @@ from . import drawing, support_file, text
 from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS
 
-#: Events on one page.
+#: The number of events or incidents on one page.
 PAGE_SIZE = 50
 
 #: The functions that the templates call. Host apps override templates, so these names must not change.
@@ -44,7 +44,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the routes to a blueprint, and the names that ``parts/history_strip.html`` needs."""
+    """Add the history routes to a blueprint, and the template globals that ``parts/history_strip.html`` uses."""
     blueprint.add_url_rule("/events", "events", events)
     blueprint.add_url_rule("/history", "history", history)
     blueprint.add_url_rule("/history/strip", "history_strip", strip_part)
@@ -66,7 +66,7 @@ def _mask_incident(details: IncidentDetails) -> IncidentDetails:
 
 @requires_permission("view")
 def events() -> PageResponse:
-    """Show this gateway's events, newest first, with the evidence."""
+    """Show this gateway's events with their details, newest first."""
     before = _read_cursor_argument()
     listed_events = send(ListEvents(limit=PAGE_SIZE, before=before))["events"]
     older = listed_events[-1]["id"] if len(listed_events) == PAGE_SIZE else None

@@ -49,7 +49,7 @@ class ComparisonJson(TypedDict):
 
 
 class SheetSummary(TypedDict):
-    """The summary of a rehearsal's result sheet. :class:`.sheet.Sheet` documents the fields."""
+    """The summary of a rehearsal's result. :class:`.sheet.Sheet` documents the fields."""
 
     id: str
     number: int
@@ -81,7 +81,7 @@ class SheetJson(SheetSummary):
 
 @named("Window")
 class WindowStatus(TypedDict):
-    """The weekly time window for rehearsals. ``opens_at`` is None if its time zone is unknown here."""
+    """The weekly time window for rehearsals. ``opens_at`` is None if this gateway does not know its time zone."""
 
     day: str
     time: str

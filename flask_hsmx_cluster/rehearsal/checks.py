@@ -68,7 +68,7 @@ def list_services(status: Status) -> list[ServiceResult]:
     """Return the state of the services on a gateway that has just become active, failed services first."""
     services = services_api.STATUS.of(status)
     stage = services["stage"] if services else ""
-    settled = stage in ("", ACTIVE)  # until the gateway has activated, the rows still describe the passive role
+    settled = stage in ("", ACTIVE)  # While the gateway is activating, the service states are still outdated.
     results = []
     for kind, name, state, problem in _list_rows(status):
         verdict = _STATES.get(state, "pending") if settled else "pending"

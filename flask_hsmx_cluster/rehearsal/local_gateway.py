@@ -25,7 +25,7 @@ from .sheet import MAX_SERVICES, MAX_TEXT
 class LocalGateway:
     """Carries out a rehearsal's requests on this gateway.
 
-    :param hand_over: the ordinary failover of an active gateway.
+    :param hand_over: the function that performs a normal planned failover to the peer.
     """
 
     def __init__(

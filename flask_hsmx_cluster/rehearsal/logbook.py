@@ -26,7 +26,7 @@ from .window import Window
 log = logging.getLogger(__name__)
 #: Maximum number of stored results: a year of weekly rehearsals, plus some manual ones.
 MAX_SHEETS = 60
-#: The number of used windows to remember, so that setting the clock back does not reopen them.
+#: The number of past weekly windows to remember, so that setting the clock back does not repeat a rehearsal.
 MAX_USED_WINDOWS = 16
 
 
@@ -34,10 +34,10 @@ MAX_USED_WINDOWS = 16
 class Book:
     """One gateway's copy of the rehearsal results and the weekly window.
 
-    :param window_revision: rises with each change of the window.
-    :param used: the openings of windows that have had their rehearsal.
-    :param dismissed: no sheet up to this number raises an alarm.
-    :param sheets: newest first.
+    :param window_revision: a number that increases with each change of the weekly window.
+    :param used: the start times of the weekly windows in which a rehearsal has already run.
+    :param dismissed: the number of the last rehearsal whose alarm was dismissed. Earlier ones raise no alarm either.
+    :param sheets: the rehearsal results, newest first.
     """
 
     cluster_id: Text
@@ -48,7 +48,10 @@ class Book:
     sheets: Annotated[tuple[Sheet, ...], max_length(MAX_SHEETS)] = ()
 
     def merged(self, other: Book) -> Book:
-        """Merge two copies, taking the newer of each entry. Of two simultaneous window changes, a withdrawal wins."""
+        """Merge two copies of the logbook, keeping the newer version of each entry.
+
+        If both gateways changed the weekly window at the same time, the change that switches it off wins.
+        """
         newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
         sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
         return Book(
@@ -69,7 +72,7 @@ class Book:
         return last if last and last.result == "failed" and last.number > self.dismissed else None
 
     def with_sentence_keys(self) -> Book:
-        """Return the book as it is written and sent, so that its texts stay translatable."""
+        """Return the logbook with the translation keys of its texts, for writing to disk or sending to the peer."""
         return _BookWithSentenceKeys(**vars(self), sentences=collect_sentence_keys(write(self)))
 
     @classmethod
@@ -89,7 +92,7 @@ class _BookWithSentenceKeys(Book):
 class Logbook:
     """Stores the rehearsal results and the weekly window on disk. Thread-safe.
 
-    :param cluster_id: returns the present cluster's id. The book of a former cluster counts as empty.
+    :param cluster_id: a function that returns the current cluster's id. Results from a former cluster are ignored.
     """
 
     def __init__(self, path: Path, cluster_id: Callable[[], str]) -> None:
@@ -97,7 +100,8 @@ class Logbook:
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._book = Book("")
-        self._runs: tuple[tuple[float, float], ...] = ()  # start and end of each rehearsal, boot time in s
+        # These are the start and end times of each rehearsal, in seconds on the boot clock.
+        self._runs: tuple[tuple[float, float], ...] = ()
         try:
             self._book = Book.from_json(json.loads(path.read_bytes()))
         except FileNotFoundError:
@@ -112,19 +116,19 @@ class Logbook:
         return book if book.cluster_id == cluster_id else Book(cluster_id)
 
     def was_running(self, since: float, until: float) -> bool:
-        """Return whether this agent knew of a running rehearsal between two boot times."""
+        """Return whether a rehearsal was running between two times, given in seconds on the boot clock."""
         return any(began <= until and since <= ended for began, ended in self._runs)
 
     def add(self, changes: Book, durable: bool = False) -> None:
-        """Merge changes into the book.
+        """Merge changes into the logbook, and write it to disk.
 
-        :param durable: raise if the changes cannot be written. Otherwise they are kept in memory.
-        :raises RequestRefused: it cannot be written.
+        :param durable: whether a failed write raises an error. Otherwise the changes are only kept in memory.
+        :raises RequestRefused: ``durable`` is set, and the file cannot be written.
         """
         with self._lock:
             before = self.book
             book = before.merged(changes)
-            if book == before or not book.cluster_id:  # a rehearsal may end after its gateway has left
+            if book == before or not book.cluster_id:  # A rehearsal may end after this gateway has left the cluster.
                 return
             try:
                 file_io.write(self._path, json.dumps(write(book.with_sentence_keys())))

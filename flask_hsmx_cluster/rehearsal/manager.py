@@ -34,14 +34,14 @@ from .sheet import MAX_TEXT, Sheet
 from .window import LAST_CHANCE, LENGTH, Window
 
 JOB = "rehearsal"
-#: The job's period while a rehearsal is under way, s.
+#: Seconds between runs of the periodic job while a rehearsal is under way.
 WATCH_INTERVAL_S = 2.0
-#: A rehearsal has failed if the gateway that conducts it does not answer for this long, s.
+#: A rehearsal has failed if the gateway that conducts it does not answer for this long, in seconds.
 CONDUCTOR_TIMEOUT_S = 15.0
 SHEETS_PER_MESSAGE = 4
-#: Precision of the role's age in the status, s.
+#: The status reports how long a gateway has had its role with this precision, in seconds.
 AGE_ERROR_S = 0.1
-#: Maximum clock difference between the gateways, s. Above it, the weekly rehearsal does not start.
+#: Maximum clock difference between the gateways, in seconds. Above it, the weekly rehearsal does not start.
 MAX_CLOCK_DIFFERENCE_S = 300.0
 
 
@@ -50,8 +50,8 @@ class RehearsalManager(Manager):
 
     Its periodic job wakes an idle agent once a minute.
 
-    :param comparer: None if the database is never shared.
-    :param wake: runs a job now.
+    :param comparer: compares both gateways' databases. It is None if this gateway never shares a database.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
     def __init__(
@@ -77,7 +77,8 @@ class RehearsalManager(Manager):
         self._begin_lock = threading.Lock()
         self._run: Run | None = None
         self._peer_revisions: dict[str, int] = {}
-        self._synced: tuple[str, Book] | None = None  # the peer's id, and the book as it was last synchronised
+        # This holds the peer's node id, and the logbook as it was when last synchronised with that peer.
+        self._synced: tuple[str, Book] | None = None
         self._peer_problem: Finding | None = None
         self._last_contact_at = boot_time_s()
         self._clock_difference_s = 0.0
@@ -167,7 +168,7 @@ class RehearsalManager(Manager):
 
     def _set_window(self, window: Window | None, text: str) -> api.WindowChange:
         self._cluster.require_revision_state()
-        # The clock orders changes that were made while the gateways could not reach each other.
+        # Using the time as the revision orders changes that the gateways made while they were disconnected.
         revision = max(self._logbook.book.window_revision + 1, int(time.time()))
         self._logbook.add(Book(self._cluster_id(), window=window, window_revision=revision), durable=True)
         self._store.record("rehearsal_window", "info", text)
@@ -191,10 +192,10 @@ class RehearsalManager(Manager):
         }
 
     def _make_plan(self, status: Status) -> api.Plan | None:
-        """Return the names of the gateways, and whether to fail back by default.
+        """Return the gateways' names for the next rehearsal, and whether it fails back by default.
 
-        A requested failover suspends the automatic failback. So a rehearsal ends on the preferred gateway if that was
-        about to take over anyway.
+        It does not fail back if the passive gateway is the preferred one and was about to take over anyway. The reason
+        is that a requested failover suspends the automatic failback.
         """
         if status["peer"] is None:
             return None
@@ -217,7 +218,7 @@ class RehearsalManager(Manager):
         return self._comparer is not None and self._comparer.shared
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
-        """Report a rehearsal as the reason for the current role. The heartbeat only sees a requested failover."""
+        """If a rehearsal caused the last failover, report that as the reason instead of "requested"."""
         node = snapshot["node"]
         if node["why"] != reasons.REQUESTED:
             return
@@ -241,7 +242,7 @@ class RehearsalManager(Manager):
             yield self._peer_problem
 
     def _require_no_obstacle(self) -> Status:
-        """Check both gateways, and return this one's status.
+        """Check that both gateways are ready for a rehearsal, and return this gateway's status.
 
         :raises ChecksFailed: a rehearsal cannot begin.
         """
@@ -255,16 +256,16 @@ class RehearsalManager(Manager):
         return status
 
     def _begin(self, fail_back: bool | None, opening: str = "") -> Sheet:
-        """Begin a rehearsal. Only the active gateway does, so two cannot begin at once.
+        """Begin a rehearsal. Only the active gateway may do this, so two rehearsals cannot begin at once.
 
-        :param opening: the weekly window that it uses up.
+        :param opening: the start time of the weekly window, if this is the weekly rehearsal.
         """
         with self._begin_lock:
             plan = self._make_plan(self._require_no_obstacle())
             if plan is None or self._cluster.role() != "active":
                 raise RequestRefused(Sentence("The role has just moved."), Sentence("Try again."))
             book = self._logbook.book
-            # The exchange with the peer may have closed the window.
+            # The peer's logbook may have revealed that the weekly window is already used or switched off.
             if opening and (opening in book.used or book.window is None):
                 raise RequestRefused(Sentence("This window is not open any more."))
             if opening and plan["preferred"]:
@@ -276,7 +277,7 @@ class RehearsalManager(Manager):
                 self._logbook.add(
                     Book(self._cluster_id(), sheets=(sheet,), used=(opening,) if opening else ()), durable=True
                 )
-                self._exchange()  # The peer needs the sheet and the used window before it becomes active.
+                self._exchange()  # The peer must know of this rehearsal before it becomes active.
             except ClusterError as error:
                 self._run = None
                 if self._logbook.book.running():
@@ -323,13 +324,13 @@ class RehearsalManager(Manager):
         )
 
     def _increment_revision(self, sheet: Sheet) -> Sheet:
-        # The gateway that runs the rehearsal adds 2 and its peer adds 1, so the runner's update wins a conflict.
+        # The gateway that runs the rehearsal adds 2 and its peer only 1, so the former wins if both update at once.
         return replace(sheet, revision=sheet.revision + (2 if sheet.conductor == self._cluster.node_id else 1))
 
     def _publish(self, sheet: Sheet) -> Sheet:
         sheet = self._increment_revision(sheet)
         self._logbook.add(Book(self._cluster_id(), sheets=(sheet,)))
-        self._wake(JOB)  # the job copies the sheet to the peer, so that the rehearsal does not wait
+        self._wake(JOB)  # The periodic job sends the result to the peer, so the rehearsal need not wait.
         return sheet
 
     def _record_result(self, sheet: Sheet) -> None:
@@ -369,7 +370,7 @@ class RehearsalManager(Manager):
         if peer and (book.running() or self._synced != (peer, book)):
             self._try_exchange()
         with self._begin_lock:
-            # Read ``_run`` before the logbook: a run clears ``_run`` after storing its last revision.
+            # ``_run`` is read before the logbook, because a rehearsal stores its result first and then clears ``_run``.
             conducted = self._run is not None
             running = self._logbook.book.running()
             if running is not None and running.conductor == self._cluster.node_id:
@@ -408,7 +409,7 @@ class RehearsalManager(Manager):
     # -- the other gateway's logbook ------------------------------------------------------------------------------
 
     def _try_exchange(self) -> bool:
-        """Exchange the logbooks, and return whether that worked. After a failure the job tries again."""
+        """Exchange logbooks with the peer, and return whether that worked. The periodic job retries a failure."""
         try:
             self._exchange()
         except UnknownRequest:

@@ -14,9 +14,9 @@ from typing import Annotated
 from ..core.values import Count, Text, between, max_length
 from .sheet import Method, Outage
 
-#: Maximum number of spans in a record. Beyond it, the two spans with the shortest gap are merged.
+#: The maximum number of answered periods in a probe record. Beyond it, the two closest periods are merged.
 MAX_SPANS = 32
-#: An address that has not answered for this long counts as silent, s.
+#: An address that has not answered for this long counts as silent, in seconds.
 SILENCE_TIMEOUT_S = 0.25
 Seconds = Annotated[float, between(-1e10, 1e10)]
 Duration = Annotated[float, between(0, 1e5)]
@@ -24,7 +24,10 @@ Duration = Annotated[float, between(0, 1e5)]
 
 @dataclass(frozen=True)
 class AnsweredSpan:
-    """A time in which every request was answered. It may have begun ``early_s`` sooner and ended ``late_s`` later."""
+    """A period in which an address answered every probe.
+
+    The real period may have begun up to ``early_s`` seconds sooner, and ended up to ``late_s`` seconds later.
+    """
 
     begin: Seconds
     end: Seconds
@@ -36,8 +39,8 @@ class AnsweredSpan:
 class ProbeRecord:
     """The results of one gateway's probes of one address.
 
-    :param method: None if this gateway cannot probe it.
-    :param until: when its last probe was due.
+    :param method: how the address is probed, or None if this gateway cannot probe it.
+    :param until: the time at which the last probe was due.
     """
 
     address: Text
@@ -60,7 +63,7 @@ class ProbeRecorder:
     """Builds a :class:`ProbeRecord` from the times of probes and of their answers."""
 
     def __init__(self, record: ProbeRecord) -> None:
-        self.record = record  # replaced as a whole, so other threads may read it
+        self.record = record  # The record is immutable, so other threads can read it without a lock.
         self._turns: deque[float] = deque(maxlen=2)
 
     def record_probe(self, now: float, asked: bool) -> None:
@@ -88,7 +91,10 @@ class ProbeRecorder:
 
 @dataclass(frozen=True)
 class Offset:
-    """The bounds of the other gateway's clock minus this gateway's, s. No message arrives before it is sent."""
+    """Lower and upper bounds for how many seconds the peer's clock is ahead of this gateway's clock.
+
+    The bounds follow from the fact that no message arrives before it is sent.
+    """
 
     low: float = float("-inf")
     high: float = float("inf")
@@ -105,13 +111,14 @@ class Offset:
 
     @property
     def error(self) -> float:
-        return abs(self.high - self.low) / 2  # drift can make the bounds cross
+        return abs(self.high - self.low) / 2  # Clock drift can push ``low`` above ``high``.
 
 
 def compute_outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, error_s: float) -> Outage:
     """Return the longest time without an answer, starting at the last answer before the failover.
 
-    :param ahead_s: how far the clock of ``after`` is ahead of that of ``before``, give or take ``error_s``.
+    :param ahead_s: how many seconds the clock that timed ``after`` is ahead of the clock that timed ``before``.
+    :param error_s: the uncertainty of ``ahead_s``.
     """
     if not before.spans or before.method is None or after.method is None:
         return Outage(before.address, before.port)

@@ -20,8 +20,8 @@ SheetRevisions = Annotated[dict[SheetId, Count], max_length(MAX_SHEETS)]
 class LogbookMessage(TypedDict):
     """A logbook update for the peer.
 
-    ``book`` holds only the sheets that the receiver lacks. ``has`` lists all of the sender's sheets, and ``wall_s`` is
-    the sender's clock.
+    ``book`` holds only the rehearsal results that the receiver lacks. ``has`` lists all results that the sender has.
+    ``wall_s`` is the sender's wall-clock time.
     """
 
     book: SentBook
@@ -30,7 +30,7 @@ class LogbookMessage(TypedDict):
 
 
 class ExchangeLogbooks(PeerRequest[LogbookMessage], name="rehearsals"):
-    """Send a :class:`LogbookMessage`, and get the other gateway's."""
+    """Send this gateway's logbook update to the peer, and receive the peer's update in reply."""
 
     book: SentBook
     has: SheetRevisions
@@ -51,7 +51,7 @@ class BeginForPeer(PeerRequest[SheetReference], name="rehearsal_begin", timeout_
 
 
 class StopForPeer(PeerRequest[None], name="rehearsal_stop"):
-    """Have the conducting gateway stop its rehearsal."""
+    """Ask the gateway that runs the rehearsal to stop it."""
 
 
 # -- from the gateway that conducts, to both gateways ---------------------------------------------------------
@@ -68,11 +68,11 @@ class GatewayState:
 
 
 class GetGatewayState(PeerRequest[GatewayState], name="rehearsal_look"):
-    """Ask for a gateway's role, its obstacles and its services."""
+    """Ask a gateway for its role, its service states, and anything that prevents a rehearsal."""
 
 
 class SetProbe(PeerRequest[None], name="rehearsal_probe"):
-    """Start probing the shared addresses, or stop with token 0. ``unpinged`` lists those that ignore pings."""
+    """Start probing the shared addresses, or stop if ``token`` is 0. ``unpinged`` lists addresses that ignore pings."""
 
     token: Annotated[int, between(0, 2**32 - 1)]
     unpinged: Annotated[tuple[Text, ...], max_length(MAX_ADDRESSES)]
@@ -80,7 +80,10 @@ class SetProbe(PeerRequest[None], name="rehearsal_probe"):
 
 @dataclass(frozen=True)
 class ProbeReport:
-    """A gateway's probe records and boot time. ``delay_s`` is the least delay of the clock frames it received."""
+    """A gateway's probe results, and the current time on its boot clock.
+
+    ``delay_s`` is the smallest difference between arrival time and sending time of the peer's timestamp frames.
+    """
 
     now: Seconds
     records: Annotated[tuple[ProbeRecord, ...], max_length(MAX_ADDRESSES)]

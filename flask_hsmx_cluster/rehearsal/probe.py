@@ -28,19 +28,19 @@ from .outage import ProbeRecord, ProbeRecorder
 from .sheet import MAX_ADDRESSES
 
 PING_INTERVAL_S = 0.002
-#: Probe intervals for all addresses together, s. A switch with ARP inspection disables a port that sends much faster.
+#: Seconds between probes, over all addresses. A switch with ARP inspection may disable a port that sends much faster.
 NEIGHBOUR_INTERVAL_S = 0.1
 CLOCK_INTERVAL_S = 0.02
-#: A prober ends automatically after this time, s: the gateway that started it may have died.
+#: A prober ends automatically after this time, in seconds: the gateway that started it may have died.
 MAX_DURATION_S = 60.0
 _ETH_ALL = 0x0003
 _ETH_IPV4 = 0x0800
 _ETH_ARP = 0x0806
 _ETH_IPV6 = 0x86DD
-#: IEEE 802 local experimental EtherType 2. The frame holds a token and the sender's boot time.
+#: The experimental EtherType of the timestamp frames, which carry a rehearsal's id and the sender's boot clock time.
 _ETH_CLOCK = 0x88B6
 _CLOCK = struct.Struct("!Id")
-#: Byte offsets from the network header: the ARP sender, the echo tokens, and the end of an advertised IPv6 address.
+#: The byte offsets of the packet fields that identify a probe's answer, counted from the network header.
 _ARP_SENDER_AT = 14
 _ECHO_AT = 24
 _ECHO_6_AT = 44
@@ -84,7 +84,7 @@ def find_targets(
             continue
         pings = bool(sources) and str(ip) not in unpinged
         mac = virtual_mac_of(settings, port.name) if planned.virtual_mac else peer_mac
-        source = sources[0].packed if sources else bytes(4)  # an ARP probe needs no own address
+        source = sources[0].packed if sources else bytes(4)  # An ARP probe can be sent from 0.0.0.0.
         request = EchoRequest(port.name, source, _pack_mac(port.mac), ip.packed, _pack_mac(mac))
         record = ProbeRecord(str(ip), port.name, "ping" if pings else "neighbour")
         targets.append(ProbeTarget(record, request, _pack_mac(peer_mac)))
@@ -131,9 +131,9 @@ class _AddressProbe:
 class Prober:
     """Probes the shared addresses in the background until :meth:`stop` is called.
 
-    :param token: marks the clock frames; the same on both gateways.
-    :param active: this gateway holds the addresses now.
-    :ivar delay_s: the least arrival time minus sending time of the other gateway's clock frames.
+    :param token: a random number, shared by both gateways, that identifies this rehearsal's timestamp frames.
+    :param active: whether this gateway currently holds the addresses.
+    :ivar delay_s: the smallest difference between arrival time and sending time of the peer's timestamp frames.
     :raises NetworkError: there is no packet socket.
     """
 

@@ -29,20 +29,20 @@ from .sheet import (
 )
 
 log = logging.getLogger(__name__)
-#: How long the addresses are probed before a failover, s. The delay also lets the browser load its page.
+#: How long the addresses are probed before a failover, in seconds. The delay also lets the browser load its page.
 PROBE_LEAD_S = 1.0
-#: An address has to answer without a gap for this long after a failover, s.
+#: An address has to answer without a gap for this long after a failover, in seconds.
 MIN_STEADY_S = 1.0
-#: Timeouts for an address to answer, for services to start, and for the cluster to be ready again, s.
+#: Timeouts for an address to answer, for services to start, and for the cluster to be ready again, in seconds.
 ANSWER_TIMEOUT_S = 5.0
 SERVICES_TIMEOUT_S = 30.0
 READY_TIMEOUT_S = 60.0
-#: How long the comparison of the data may take, s.
+#: How long the comparison of the data may take, in seconds.
 COMPARE_TIMEOUT_S = 1800.0
-#: How long the failback is tried after a failure, s. It is refused until the cluster is ready again.
+#: How long the failback is tried after a failure, in seconds. It is refused until the cluster is ready again.
 FAILBACK_TIMEOUT_S = READY_TIMEOUT_S
 POLL_INTERVAL_S = 0.25
-#: More gaps than this before a failover indicate a firewall that rate-limits pings.
+#: If an address misses pings more often than this before the failover, a firewall is assumed to rate-limit them.
 MAX_GAPS = 3
 
 
@@ -70,8 +70,8 @@ class _Stopped(Exception):
 class Run:
     """Runs the steps of one failover rehearsal.
 
-    :param comparer: None if the database is never shared.
-    :param publish: stores each new state of the sheet on both gateways.
+    :param comparer: compares both gateways' databases. It is None if this gateway never shares a database.
+    :param publish: a function that stores the rehearsal's progress on both gateways.
     """
 
     def __init__(
@@ -93,7 +93,7 @@ class Run:
         self._failover_requested = False
 
     def conduct(self) -> Sheet:
-        """Carry out all steps, and return the sheet with its result."""
+        """Carry out all steps of the rehearsal, and return its result."""
         try:
             self._run_steps()
         except _Stopped:
@@ -176,7 +176,10 @@ class Run:
     # -- the failover -------------------------------------------------------------------------------------------
 
     def _fail_over(self, old_active: Gateway, new_active: Gateway, to: str) -> None:
-        """Fail over, and measure it. The new active gateway probes before the failover, and the former one after it."""
+        """Fail over, and measure the outage.
+
+        Whichever gateway is passive probes the addresses, first before the failover and then after it.
+        """
         token = 1 + secrets.randbelow(2**32 - 1)
         self._offset = Offset()
         try:
@@ -206,7 +209,7 @@ class Run:
             after = self._read_records(old_active)
         finally:
             for gateway in (self._local, self._peer):
-                with suppress(ClusterError):  # a prober also ends automatically
+                with suppress(ClusterError):  # If this request fails, the prober still stops after its time limit.
                     gateway.send(SetProbe(token=0, unpinged=()))
         ahead_s = self._offset.middle if old_active is self._peer else -self._offset.middle
         outages = tuple(

@@ -11,7 +11,7 @@ from ..core.values import Constraint, Count, Text, between, matches, max_length,
 if TYPE_CHECKING:
     from .api import SheetJson, SheetSummary
 
-#: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
+#: These constants limit the size of one rehearsal result.
 MAX_ADDRESSES = 8
 MAX_SERVICES = 40
 MAX_TABLES = 10
@@ -43,8 +43,8 @@ Method = Literal["ping", "neighbour"]
 class Outage:
     """The longest time without an answer from one address.
 
-    :param method: None if it was not measured.
-    :param resolution_ms: how far the true outage may differ: the pauses between requests, and the clocks.
+    :param method: how the address was probed, or None if its outage was not measured.
+    :param resolution_ms: the uncertainty of the measurement, caused by the probe interval and by clock differences.
     :param ended: False if the address still gave no answer when the measurement ended.
     """
 
@@ -94,13 +94,16 @@ class Comparison:
 class Sheet:
     """The result sheet of one rehearsal. The gateway that is active at the start runs the rehearsal.
 
-    :param number: counts the rehearsals, so that their order does not depend on a clock.
-    :param conductor: that gateway's node id; ``first`` is its name, and ``second`` the other gateway's.
-    :param by: who began it, or who allowed the weekly window; empty if the host names no user.
-    :param revision: rises with each update, so that the newer of two copies is known.
+    :param number: the rehearsal's serial number, which orders rehearsals without relying on a clock.
+    :param conductor: the node id of the gateway that runs the rehearsal.
+    :param first: the name of that gateway.
+    :param second: the name of the other gateway.
+    :param by: the user who started the rehearsal or enabled the weekly window. It is empty if the user is unknown.
+    :param revision: a number that increases with each update, and so identifies the newer of two copies.
     :param step: the step that is under way, or the last one.
     :param failed_step: the step at which it failed or was stopped.
-    :param data: None if the data was not compared; ``shared`` says whether there is any.
+    :param data: the result of the database comparison, or None if there was no comparison.
+    :param shared: whether the gateways share a database.
     :param active: the name of the active gateway at the end; empty if it is not known.
     """
 
@@ -136,12 +139,12 @@ class Sheet:
         )
 
     def as_dict(self) -> SheetJson:
-        """Return the sheet as JSON data for pages and the API."""
+        """Return the rehearsal's result as JSON data for the web pages and the API."""
         data: SheetJson = write(self) | {"longest_outage": write(self.longest_outage())}
         return data
 
     def summarize(self) -> SheetSummary:
-        """Return :meth:`as_dict` without the details."""
+        """Return the rehearsal's result as JSON data, without the lists of failovers and services."""
         data = write(self) | {"longest_outage": write(self.longest_outage())}
         del data["moves"], data["services"]
         summary: SheetSummary = data

@@ -129,7 +129,7 @@ def describe_comparison(sheet: SheetSummary) -> Line:
 
 
 def list_results(sheet: SheetJson) -> list[tuple[str, Line]]:
-    """Return the three results of a sheet, with their labels."""
+    """Return a rehearsal's results for the outage, the services and the data, each with its label."""
     return [
         (_("Longest outage"), describe_longest_outage(sheet)),
         (_("Services"), describe_services(sheet)),
@@ -138,7 +138,7 @@ def list_results(sheet: SheetJson) -> list[tuple[str, Line]]:
 
 
 def list_step_titles(plan: Plan | SheetSummary) -> dict[str, str]:
-    """Return the titles of the steps, for a sheet or for the plan of the next rehearsal."""
+    """Return the title of each step of a past, running or planned rehearsal."""
     titles = {
         "check": _("Check that a failover would work"),
         "failover": _("Fail over to %(name)s and measure the outage", name=plan["second"]),
@@ -150,7 +150,7 @@ def list_step_titles(plan: Plan | SheetSummary) -> dict[str, str]:
 
 
 def describe_steps(sheet: SheetSummary) -> list[tuple[str, Line]]:
-    """Return the state of each step (``done``, ``now``, ``next``, ``failed``, ``skipped``) and its line."""
+    """Return the state (``done``, ``now``, ``next``, ``failed`` or ``skipped``) and the text of each rehearsal step."""
     marks = {
         "done": ("ok", _("done")),
         "now": ("info", _("under way")),

@@ -52,7 +52,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
 
 
 class WindowForm(forms.ClusterForm):
-    """The weekly window."""
+    """The form that sets the weekly time window for automatic rehearsals."""
 
     day = ChoiceField(default="tuesday")
     time = StringField(default="04:00", filters=[clean, normalise_time])
@@ -75,7 +75,7 @@ class WindowForm(forms.ClusterForm):
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the pages and their actions."""
+    """Add the rehearsal routes to a blueprint."""
     for path, view, method in (
         ("", rehearsal, "GET"),
         ("/begin", rehearsal_begin, "POST"),
@@ -93,19 +93,19 @@ def register(blueprint: Blueprint) -> None:
 
 @requires_permission("view")
 def rehearsal() -> PageResponse:
-    """Show whether a rehearsal can begin, the weekly window, and the sheets."""
+    """Show whether a rehearsal can begin, the weekly schedule, and the results of past rehearsals."""
     return page("rehearsal", overview=send(GetRehearsals()), say=_TEMPLATE_TEXT)
 
 
 @requires_permission("view")
 def rehearsal_sheet(sheet_id: str) -> PageResponse:
-    """Show a sheet, or the progress of its rehearsal."""
+    """Show a rehearsal's result, or its progress while it runs."""
     return page("rehearsal_sheet", **_build_sheet_context(sheet_id))
 
 
 @requires_permission("view")
 def rehearsal_live(sheet_id: str) -> PageResponse:
-    """Return the part of the sheet that refreshes automatically."""
+    """Return the fragment of a rehearsal's result page that refreshes automatically."""
     return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_build_sheet_context(sheet_id))
 
 
@@ -143,7 +143,7 @@ def rehearsal_dismiss() -> PageResponse:
 
 @requires_permission("administer")
 def rehearsal_window() -> PageResponse:
-    """Show the form of the weekly window."""
+    """Show the form that schedules the weekly rehearsal."""
     window = send(GetRehearsals())["window"]
     return _render_window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
@@ -165,7 +165,7 @@ def _render_window_page(form: WindowForm) -> str:
 
 @requires_permission("administer")
 def rehearsal_disallow() -> PageResponse:
-    """Withdraw the weekly window."""
+    """Switch the weekly rehearsal off."""
     require_valid_form(forms.ActionForm())
     return _confirm_and_redirect(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
 

@@ -17,7 +17,7 @@ DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sun
 TIME_OF_DAY = "([01][0-9]|2[0-3]):[0-5][0-9]"
 MAX_ZONE = 64
 LENGTH = timedelta(hours=1)
-#: The weekly rehearsal waits for the cluster to be ready until only this much of the window is left. Then it fails.
+#: The weekly rehearsal fails if the cluster is still not ready when only this much of its time window is left.
 LAST_CHANCE = timedelta(minutes=5)
 _TYPED_TIME = re.compile(r"([0-9]{1,2})(?::([0-9]{1,2})(?::00)?|[.hu]?([0-9]{2}))?(?:h|u|uhr|uur|([ap])\.?m\.?)?")
 
@@ -60,7 +60,7 @@ def load_zone(name: str) -> ZoneInfo:
 class Window:
     """The hour of each week in which a rehearsal may start automatically.
 
-    :param by: who allowed it; empty if the host names no user.
+    :param by: the user who enabled the weekly rehearsal. It is empty if the user is unknown.
     """
 
     day: Annotated[str, one_of(*DAYS)]
@@ -71,11 +71,12 @@ class Window:
     allowed_at: Time
 
     def next_opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
-        """Return when the next unused window opens, in UTC. That is in the past while it is open.
+        """Return the start of the next unused weekly window in UTC. The start is in the past while the window is open.
 
-        A time that a change to summer time skips opens an hour later, and one that occurs twice opens the first time.
+        If the change to summer time skips the start time, the window opens an hour later. If the start time occurs
+        twice, the window opens at the first occurrence.
 
-        :param used: the openings that have had their rehearsal, ISO 8601.
+        :param used: the ISO 8601 start times of the windows in which a rehearsal has already run.
         :raises RequestRefused: this gateway does not know the zone.
         """
         zone = load_zone(self.zone)

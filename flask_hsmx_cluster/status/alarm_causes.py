@@ -18,7 +18,7 @@ _DATABASE_DOWN = ("database", "data_problem")
 _PEER_DATABASE_DOWN = ("peer_database", "peer_data_problem")
 _PEER_NOT_APPLYING = ("peer_not_following", "peer_apply_blocked", "peer_apply_stopped")
 _SCHEMA = ("schema_*", "table_missing", "column_missing")
-#: The possible causes of an alarm, the likeliest first. The rules also hold for what the other gateway reports.
+#: Maps each alarm to the alarms that can cause it, the likeliest first. This also applies to the peer's alarms.
 CAUSES: Mapping[str, tuple[str, ...]] = {
     "peer": ("hold",),
     "peer_*": _ABSENCE,
@@ -26,7 +26,7 @@ CAUSES: Mapping[str, tuple[str, ...]] = {
     "data_behind": (*_ABSENCE, *_PEER_DATABASE_DOWN, *_PEER_NOT_APPLYING),
     "not_following": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN),
     "apply_stopped": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN, "not_following"),
-    # These alarms name the schema difference and its remedy.
+    # The schema alarms count as the cause, because they name the actual difference and its remedy.
     **dict.fromkeys(_SCHEMA, ("not_following", "apply_stopped")),
     "database": ("database_lost", "database_read_only", "database_disk", "database_restored"),
     "data_problem": ("database",),
@@ -77,9 +77,10 @@ class AlarmContext(TypedDict):
 
 
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
-    """Return the alarms, each with the key of its root cause as ``cause``; None if it follows from no other.
+    """Return the alarms, each with ``cause`` set to the key of its root-cause alarm, or to None.
 
-    A less severe alarm is never the cause, except for planned work. Maintenance is listed while it causes an alarm.
+    A less severe alarm is never the cause, except for planned work. An entry for maintenance is added while maintenance
+    causes an alarm.
     """
     alarms = _downgrade_restore_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
@@ -92,7 +93,7 @@ def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> l
 
 
 def _downgrade_restore_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
-    """Downgrade the alarm for a passive gateway's restored database to a warning: a resync repairs it by itself."""
+    """Lower the alarm about a passive gateway's restored database to a warning, because a resync repairs it."""
     key = _PEER + "database" if status["node"]["role"] == "active" else "database"
     if not any(alarm["key"] == f"{key}_restored" for alarm in alarms):
         return alarms

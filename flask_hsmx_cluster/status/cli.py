@@ -28,12 +28,13 @@ from .terminal import print_status
 
 
 class _NagiosCommand(Command):
-    """With ``--check``, it reports every error as a Nagios plugin does."""
+    """A command that reports every error in Nagios plugin format if ``--check`` is given."""
 
     def invoke(self, ctx: click.Context) -> None:
         try:
             super().invoke(ctx)
-        except click.ClickException as error:  # Flask does not find the app; its exit status 2 would mean "critical"
+        # Flask cannot find the app. Nagios would read its exit status 2 as "critical".
+        except click.ClickException as error:
             if ctx.params["nagios_check"]:
                 nagios.print_and_exit(nagios.Level.UNKNOWN, error.message)
             raise

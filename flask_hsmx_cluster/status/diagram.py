@@ -12,7 +12,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext
 from . import text as status_text
 
-#: Longest name that fits into a box, characters.
+#: Longest name that fits into a box, in characters.
 _MAX_NAME_LENGTH = 15
 
 #: The sign drawn for each state, so that colour is never the only cue.
@@ -60,7 +60,7 @@ def draw_diagram(status: Status) -> Diagram:
     node = status["node"]
     peer = status["peer"]
     paths = status["paths"]
-    # By name, so that both gateways draw the same picture.
+    # The gateways are ordered by name, so that both draw the same picture.
     swapped = peer is not None and (peer["name"].casefold(), peer["id"]) < (node["name"].casefold(), node["id"])
     own_side = "right" if swapped else "left"
     other_side = "left" if swapped else "right"
@@ -95,7 +95,7 @@ def _draw_network(status: Status) -> GuestNetwork:
     peer_cut = peer is not None and (
         _is_unplugged(peer) or (peer["role"] == "unknown" and not _list_peer_addresses(status))
     )
-    # If one end is cut, missing heartbeats say nothing about the network itself.
+    # If a gateway's cable is unplugged, missing heartbeats say nothing about the network itself.
     if own_cut:
         state = "up" if peer is not None and peer["role"] == "active" and not peer_cut else "unknown"
     elif peer is not None and (peer_cut or peer["role"] == "unknown"):

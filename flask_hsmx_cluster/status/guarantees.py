@@ -23,9 +23,10 @@ from .api import GuaranteeJson, GuaranteesJson
 class Guarantee:
     """The worst case of one fault.
 
-    :param fault: its key.
-    :param none, two: the longest outage, and the longest time with two gateways on one address.
-    :param why: what happens meanwhile.
+    :param fault: the key that identifies the fault.
+    :param none: the longest time in which no gateway serves, as text.
+    :param two: the longest time in which both gateways answer on the same address, as text.
+    :param why: an explanation of what the cluster does during the fault.
     """
 
     fault: str
@@ -40,7 +41,7 @@ class Guarantee:
         return self.bound.two_s == NEVER
 
     def as_dict(self) -> GuaranteeJson:
-        """Return the JSON form; null means as long as the fault lasts."""
+        """Return the guarantee as JSON data. A duration of null means "until the fault ends"."""
 
         def to_ms(seconds: float) -> int | None:
             return None if seconds == NEVER else math.ceil(round(seconds * 1000, 6))
@@ -104,7 +105,7 @@ def list_conditions(site: Site) -> list[str]:
 
 
 def list_limits(site: Site) -> list[str]:
-    """Return the limit of any two-node cluster, and how this one behaves in a full partition."""
+    """Return texts on what no two-node cluster can guarantee, and on what this one does if all links fail."""
     without_arbiter = _(
         "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
         "cable or the guests' network. When contact is restored, the gateway that served guests stays active and "

@@ -13,7 +13,7 @@ from ..replication import api as replication_api
 
 _PREFIX = "hsmx_cluster_"
 _ROLES = ("active", "passive", "standalone")
-#: Labels and a value; None if the value is unknown.
+#: One sample of a metric: its labels, and its value or None if the value is unknown.
 Sample = tuple[Mapping[str, str], float | None]
 
 

@@ -30,7 +30,7 @@ def evaluate_status(status: Status) -> tuple[Level, str]:
         problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))
     if not problems:
         return Level.OK, f"{status_text.describe_headline(status)}. A failover would work now."
-    # Neither maintenance nor a missing proof is critical.
+    # Readiness is critical only if a check has failed, not during maintenance or while a check has no result.
     has_failed = any(proof["state"] == "failed" for proof in readiness.get("proofs", ()))
     critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)
     return Level.CRITICAL if critical else Level.WARNING, " ".join(problems)

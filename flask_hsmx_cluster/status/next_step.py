@@ -8,7 +8,7 @@ from ..core.health.topics import find_topic
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
 
-#: A silent gateway may be rebooting. Replacing it is advised only after this time, s.
+#: A silent gateway may be rebooting. Replacing it is advised only after this time, in seconds.
 REPLACE_DELAY_S = 600.0
 #: The alarms that an unreachable peer causes, or that clear only when the peer returns.
 _CAUSED_BY_SILENCE = frozenset({"peer", "degraded", "wal_kept", "stale", "data_differs"})
@@ -56,7 +56,7 @@ def _choose_step_without_peer(status: Status, peer: PeerStatus) -> str:
         if alarm["severity"] == "critical" and alarm["key"] not in _CAUSED_BY_SILENCE:
             return find_topic(alarm["key"])  # the unreachable peer may be the healthy gateway
     if (renewal := renewal_api.STATUS.of(status)) and renewal["kind"]:
-        return "certificates"  # the renewal asks for a reboot
+        return "certificates"  # The certificate renewal requires a reboot, which may explain the silence.
     if peer.get("maintenance"):
         return "events"
     has_quarantine = peer["id"] in _list_nodes_with_quarantine(status)

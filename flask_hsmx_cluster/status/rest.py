@@ -32,14 +32,17 @@ def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str])
 def _will_role_move(addresses: Collection[str], force: bool) -> bool:
     status = send(GetStatus())
     if not moves_with_role(status, addresses) or not may_hand_over(status):
-        return False  # the address stays, or the agent refuses
+        return False  # The client's address does not move, or the agent will refuse the failover.
     if not force:
         _require_ready(status)
     return True
 
 
 def _require_ready(status: Status) -> None:
-    """Wait for readiness here: if the agent did, it could fail over before anything is answered."""
+    """Wait until the cluster is ready for a failover, or refuse the request.
+
+    The web app waits instead of the agent, so that the client gets its response before the address moves.
+    """
     deadline = boot_time_s() + READY_TIMEOUT_S
     while not status["readiness"]["ready"]:
         if boot_time_s() >= deadline:

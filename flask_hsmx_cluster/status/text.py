@@ -92,7 +92,7 @@ def list_details(status: Status) -> list[str]:
     if status["cluster"] is None:
         return []
     is_usual = status["node"]["phase"] in ("leading", "following")
-    # The alarm "hold" has the phase as its text.
+    # The "hold" alarm already shows the gateway's phase, so the phase is not repeated here.
     is_alarmed = any(alarm["key"] == "hold" for alarm in select_root_causes(status["alarms"]))
     phase = "" if is_usual or is_alarmed else _(status["node"]["phase_text"])
     return list(filter(None, (_describe_answering_addresses(status), _describe_other_gateway(status), phase)))
@@ -158,7 +158,7 @@ def _has_critical_alarm(status: Status) -> bool:
 
 
 def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
-    """Split a readiness proof's text into the part before its subject, the subject, and the rest."""
+    """Split the text of a readiness check into three parts: before the checked item's name, the name, and the rest."""
     subject = _(proof["subject"])
     text = _(proof["text"])
     if match := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", text, re.IGNORECASE):
@@ -281,7 +281,7 @@ def plan_takeover(status: Status) -> list[str]:
 
 
 def describe_step(name: str, status: Status) -> str:
-    """Return the label of a next step, or of an alarm's topic."""
+    """Return the label for the operator's suggested next step, or for an alarm's topic."""
     if name == "replace":
         return _("Replace %(name)s …", name=get_peer_name(status))
     return _(TOPICS[name].label)

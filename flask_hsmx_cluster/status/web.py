@@ -32,11 +32,11 @@ from . import guarantees, text
 from .diagram import describe_diagram, draw_diagram
 from .next_step import next_step
 
-#: How long a web worker answers "unchanged" without asking the agent again, s.
+#: For this many seconds, a web worker answers status polls from its cache without asking the agent.
 MAX_VERSION_AGE_S = 1.0
 _VERSION_CACHE_KEY = "hsmx_cluster.latest"
 
-#: The functions that templates call. Hosts override templates, so these names stay.
+#: The functions that the templates call. Host apps override templates, so these names must not change.
 _GUARANTEE_TEXT = SimpleNamespace(
     conditions=guarantees.list_conditions,
     limits=guarantees.list_limits,
@@ -104,9 +104,9 @@ def _list_moving_addresses(status: Status) -> list[str]:
 
 @requires_permission("view")
 def status_json() -> PageResponse:
-    """Return the agent's status; with ``?parts=1`` also the pieces of the page that show it.
+    """Return the agent's status as JSON. With ``?parts=1``, also return the rendered fragments of the status page.
 
-    ``?seen=VERSION`` is the poll of an open page.
+    An open page polls with ``?seen=VERSION``, which names the status version that it shows.
     """
     try:
         if "seen" in request.args:
@@ -128,9 +128,9 @@ def status_json() -> PageResponse:
 
 
 def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
-    """Return 204 if the page is current, else the parts that it needs.
+    """Return HTTP 204 if the polling page is up to date, or else the HTML fragments that it needs.
 
-    :param figures: also send the measurements; ``all`` includes the agent's internal ones.
+    :param figures: if given, the measurements are sent too. The value ``all`` adds the agent's internal ones.
     """
     latest, until = current_app.extensions.get(_VERSION_CACHE_KEY, ("", 0.0))
     if figures is None and page_version == latest and time.monotonic() < until:
@@ -230,7 +230,7 @@ def take_over() -> PageResponse:
 
 @requires_permission("view")
 def promise() -> PageResponse:
-    """Show what each fault may cost with the present settings."""
+    """Show the longest outage that each fault can cause with the current settings."""
     site, is_formed = _fetch_guarantee_parameters()
     return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)
 

@@ -12,7 +12,7 @@ Step = Literal["begin", "renew", "close", "publish", "end"]
 
 
 class Outcome(TypedDict):
-    """The state of this gateway's database after a migration. ``revision`` is Alembic's; "" without one."""
+    """The state of this gateway's database after a migration. ``revision`` is its Alembic revision, or empty."""
 
     mode: Mode
     changed: bool
@@ -22,7 +22,8 @@ class Outcome(TypedDict):
 class StepResult(TypedDict):
     """The reply to a migration step.
 
-    ``mode`` is empty without a shared database. The steps from ``close`` on report the :class:`Outcome`.
+    ``mode`` is empty if no database is shared. The ``close`` step and later steps also return the fields of
+    :class:`Outcome`.
     """
 
     mode: Mode | Literal[""]

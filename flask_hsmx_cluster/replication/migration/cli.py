@@ -24,12 +24,12 @@ from ..api import STATUS, FollowStatus
 from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
 
-#: How long a refused failover is retried, s. The restarted web app may need a while.
+#: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
-#: How long the command waits for the resync, s. The resync goes on without it.
+#: How long the command waits for the resync, in seconds. The resync goes on without it.
 RESYNC_TIMEOUT_S: Final = 600.0
 POLL_INTERVAL_S: Final = 0.5
-#: How long a program gets to end after SIGTERM, s.
+#: How long a program gets to end after SIGTERM, in seconds.
 STOP_TIMEOUT_S: Final = 3.0
 _ANNOUNCEMENTS: Final = {
     "lead": "The active gateway pauses its writes. Migrating every row here.",
@@ -87,7 +87,7 @@ class Migration:
     def apply(self, program: Sequence[str], account: _Account, restarts: Sequence[Sequence[str]]) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
-        if not plan["mode"]:  # no cluster, or no shared database
+        if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
             self._run_all(restarts)
             return None
@@ -124,7 +124,7 @@ class Migration:
         return self._send_step("end")
 
     def _abandon(self) -> str:
-        """End a migration that has failed, and return what to do next."""
+        """End a failed migration, and return advice for the operator."""
         try:
             outcome = self._end()
         except ClusterError:
@@ -139,12 +139,15 @@ class Migration:
         )
 
     def _build_ticket_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """Return an environment with the ticket in two libpq parameters, because an app may override either."""
+        """Return environment variables that identify a program's database sessions as part of this migration.
+
+        The migration's ticket is set in two libpq parameters, because the app may override one of them.
+        """
         options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
         return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
 
     def _renew(self) -> None:
-        """Renew the migration's deadline. Either agent, or the peer's web app, may be briefly unavailable."""
+        """Keep extending the migration's deadline, even while an agent or the peer's web app is briefly down."""
         if not self._in_progress:
             return
         try:

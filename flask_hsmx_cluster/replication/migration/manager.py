@@ -130,7 +130,7 @@ class MigrationManager(Manager):
     # -- before a planned failover ----------------------------------------------------------------------------
 
     def prepare_handover(self) -> None:
-        """On the active gateway, before a planned failover: have the peer check that it has all migrated rows.
+        """Before a planned failover, ask the passive peer to confirm that it has all rows that a migration wrote.
 
         :raises RequestRefused: the peer lacks rows of a manual migration.
         """
@@ -148,5 +148,5 @@ class MigrationManager(Manager):
         try:
             self._worker.send(worker_api.RequireMigratedRows())
         except RequestRefused:
-            self._worker.send(StartChecks(passive=True))  # this starts the copy of new tables
+            self._worker.send(StartChecks(passive=True))  # The checks start copying the new tables.
             raise

@@ -39,15 +39,16 @@ from . import worker_api
 from .api import Outcome
 
 log = logging.getLogger(__name__)
-#: How long the active gateway waits for open write transactions, and then for the other gateway to have them, s.
+#: The seconds that the active gateway waits for open write transactions to end, and for the peer to receive them.
 WRITERS_TIMEOUT_S: Final = 3
 CATCH_UP_TIMEOUT_S: Final = 6.0
 
-# Every transaction that writes shared rows inserts into this table. Creating the trigger waits for those that are open.
+# A trigger on ``commit_check`` pauses all shared writes, because every writing transaction inserts a row there.
+# Creating the trigger waits for the write transactions that are still open.
 _PAUSE: Final = f"""SET LOCAL lock_timeout = '{WRITERS_TIMEOUT_S}s';
 CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
     EXECUTE FUNCTION hsmx_cluster.refuse_paused()""".encode()
-# Dropping the trigger would wait for every reader, such as a backup.
+# The trigger is only disabled, because dropping it would wait for every reader, such as a backup.
 _RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
 _PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
     EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed), hsmx_cluster.is_paused()"""
@@ -62,7 +63,7 @@ WHERE datname = current_database() AND application_name IN ('{VERIFY_SESSION}', 
 
 
 class Replicator(Protocol):
-    """What a migration needs of the replicator."""
+    """The interface of the replicator process that a migration uses."""
 
     @property
     def setup(self) -> ReplicatorConfig: ...
@@ -75,7 +76,7 @@ class Replicator(Protocol):
 
 
 class Migrator:
-    """Carries out the database steps of a migration, one at a time on the replicator's slow thread.
+    """Carries out the database steps of a migration, one at a time, on the replicator's thread for slow requests.
 
     :param open_peer: connects to the other gateway's database.
     :param stop_following: ends a resync or a check that is under way.
@@ -91,17 +92,17 @@ class Migrator:
         self._open_peer = open_peer
         self._stop_following = stop_following
         self._ticket: str | None = None
-        self.admits_sessions = False  #: the host's migration may be changing tables and sequences
+        self.admits_sessions = False  #: True while the host app's migration may be changing tables and sequences.
         self._migration_deadline = math.inf
         self._pause_deadline = math.inf
 
     @property
     def running(self) -> bool:
-        """Whether the command is migrating this database. Its tables must not be compared or published meanwhile."""
+        """Whether the migrate command is migrating this database. Tables are not compared or published meanwhile."""
         return self._ticket is not None
 
     def load(self, connection: Connection) -> None:
-        """Load the migration state that an earlier process has left. The command may still be running."""
+        """Load the state of a migration that began under an earlier replicator process and may still be running."""
         [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
         deadline = boot_time_s() + RENEW_TIMEOUT_S
         self._migration_deadline = min(self._migration_deadline, deadline) if self.running else math.inf
@@ -164,7 +165,7 @@ class Migrator:
     def _quarantine_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
         """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
 
-        :return: False if a slot is lost. The resync then quarantines the rows that differ.
+        :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.
         """
         setup = self._replicator.setup
         with self._open_peer() as peer:
@@ -281,9 +282,9 @@ class Migrator:
         self.resume(request.cut_off)
 
     def resume(self, cut_off: bool) -> None:
-        """End a write pause.
+        """End the pause of writes to shared tables.
 
-        :param cut_off: the other gateway's tables may be migrated, so it must get no further rows.
+        :param cut_off: whether to stop replicating to the peer, because its tables may already be migrated.
         """
         if self._pause_deadline < math.inf:
             own = self._replicator.connection()

@@ -10,7 +10,7 @@ TIMEOUT_S: Final = 4.0
 
 
 class PeerPauseWrites(PeerRequest[None], name="migration_pause", timeout_s=20.0, repeatable=False):
-    """Ask the active gateway to pause writes. It waits for open transactions and for replication."""
+    """Ask the active gateway to pause writes. It replies once open transactions have ended and are replicated."""
 
 
 class PeerRenewPause(PeerRequest[None], name="migration_renew_pause", timeout_s=TIMEOUT_S):
@@ -20,7 +20,7 @@ class PeerRenewPause(PeerRequest[None], name="migration_renew_pause", timeout_s=
 class PeerResumeWrites(PeerRequest[None], name="migration_resume", timeout_s=TIMEOUT_S):
     """Ask the active gateway to resume writes."""
 
-    cut_off: bool = True  #: the sender's tables may be migrated, so it must get no further rows
+    cut_off: bool = True  #: Stop replicating to the sender, because its tables may already be migrated.
 
 
 class PeerRequireMigratedRows(PeerRequest[None], name="migration_obstacles", timeout_s=TIMEOUT_S):

@@ -9,8 +9,7 @@ from ..peer_api import PeerForkPoint
 from ..storage.migration_config import Mode
 from .api import Outcome
 
-#: Timeout of a migration step, s. The replicator may quarantine rows before a migration, and publishes every table
-#: after it.
+#: The timeout of one migration step, in seconds. A step may have to quarantine rows or publish every table.
 STEP_TIMEOUT_S: Final = 60.0
 
 
@@ -26,16 +25,16 @@ class WithTicket(Arguments):
 
 
 class PlanMigration(WorkerRequest[ModeReply], name="migration_plan"):
-    """On the passive gateway: choose the mode that keeps every row."""
+    """Ask the passive gateway's replicator to choose a migration mode that loses no rows."""
 
-    follows: bool  #: this gateway replicates from the active gateway
+    follows: bool  #: Whether this gateway is replicating from the active gateway.
 
 
 class BeginMigration(WithTicket, WorkerRequest[None], name="migration_begin"):
-    """Let the sessions with this ticket write shared rows."""
+    """Begin a migration: database sessions that present its ticket may write to shared tables."""
 
     mode: Mode
-    fork: PeerForkPoint | None = None  #: the active gateway's fork point, if this gateway is to follow it
+    fork: PeerForkPoint | None = None  #: The WAL position where the gateways' data diverged. Set in ``follow`` mode.
 
 
 class RenewMigration(WithTicket, WorkerRequest[ModeReply], name="migration_renew", timeout_s=STEP_TIMEOUT_S):
@@ -43,11 +42,11 @@ class RenewMigration(WithTicket, WorkerRequest[ModeReply], name="migration_renew
 
 
 class CloseMigration(WithTicket, WorkerRequest[Outcome], name="migration_close", timeout_s=STEP_TIMEOUT_S):
-    """End the migration's sessions, and admit no more."""
+    """Terminate the migration's database sessions, and refuse new ones."""
 
 
 class PublishMigration(WithTicket, WorkerRequest[Outcome], name="migration_publish", timeout_s=STEP_TIMEOUT_S):
-    """Publish and fence the tables as they are after the migration."""
+    """Update the publications and the write fence to match the migrated tables."""
 
 
 class EndMigration(WithTicket, WorkerRequest[Outcome], name="migration_end", timeout_s=STEP_TIMEOUT_S):
@@ -66,7 +65,7 @@ class RenewPause(WorkerRequest[None], name="migration_renew_pause"):
 
 
 class ResumeWrites(WorkerRequest[None], name="migration_resume"):
-    cut_off: bool  #: the other gateway's tables may be migrated, so it must get no further rows
+    cut_off: bool  #: Stop replicating to the peer, because its tables may already be migrated.
 
 
 # -- before a planned failover ----------------------------------------------------------------------------------
@@ -77,4 +76,4 @@ class ShareNewTables(WorkerRequest[None], name="migration_share_new_tables", tim
 
 
 class RequireMigratedRows(WorkerRequest[None], name="migration_obstacles"):
-    """On the passive gateway: refuse if it lacks rows of a manual migration."""
+    """Fail if this passive gateway lacks rows that a manually run migration wrote on the active gateway."""

@@ -45,7 +45,7 @@ class Transition(NamedTuple):
     after: State
 
 
-#: How each action but ``delete`` changes the state. Applied and discarded changes can be deleted.
+#: The state transition of each bulk action. ``delete`` has none, because it removes applied or discarded changes.
 TRANSITIONS: Final = {
     "reapply": Transition("kept", "reapplied"),
     "discard": Transition("kept", "discarded"),
@@ -90,7 +90,7 @@ class Change(TypedDict):
 
 @keeps_unknown_keys
 class ChangeList(TypedDict):
-    """A page of quarantined changes. ``after`` fetches the next page; it is None on the last page."""
+    """A page of quarantined changes. ``after`` is the cursor of the next page, or None on the last page."""
 
     rows: list[Change]
     after: int | None
@@ -108,9 +108,10 @@ class ResyncCount(TypedDict):
 
 
 class ChangeCounts(TypedDict):
-    """``total`` changes match the filter.
+    """The counts for a list of quarantined changes.
 
-    An action affects ``affected`` changes, because it takes whole transactions.
+    ``total`` counts the changes that match the filter. ``affected`` also counts the other changes in their
+    transactions, because an action always applies to whole transactions.
     """
 
     total: int
@@ -123,7 +124,7 @@ class ChangeCounts(TypedDict):
 
 @named("Page")
 class ChangePage(ChangeList, ChangeCounts):
-    """A page of one gateway's quarantine. The pages of an export (``whole``) have no counts."""
+    """A page of one gateway's quarantined changes. Pages requested for an export have no counts."""
 
     node: str
 
@@ -143,9 +144,9 @@ class Discarded(TypedDict):
 
 @keeps_unknown_keys
 class Reapplied(TypedDict):
-    """The result of a reapply: the row's ``name``, and the ``changes`` in its transaction.
+    """The result of reapplying a quarantined change.
 
-    Older versions report neither.
+    ``name`` names the changed row, and ``changes`` counts the changes in its transaction. Older versions send neither.
     """
 
     made: bool
@@ -155,7 +156,7 @@ class Reapplied(TypedDict):
 
 @keeps_unknown_keys
 class ConflictCount(TypedDict):
-    """The conflicts of one kind. ``example`` describes that of the change with this ``id``."""
+    """The number of conflicts of one kind. ``example`` describes one of them, and ``id`` is that change's id."""
 
     kind: str
     rows: int
@@ -166,7 +167,10 @@ class ConflictCount(TypedDict):
 @named("Sweep")
 @keeps_unknown_keys
 class BulkState(TypedDict):
-    """The running or last bulk action. ``chosen`` counts the ids that it was given, ``unfit`` the conflicts."""
+    """The state of the running or most recent bulk action.
+
+    ``chosen`` is the number of changes that were selected by id. ``unfit`` is the number of conflicting changes.
+    """
 
     action: str
     table: str

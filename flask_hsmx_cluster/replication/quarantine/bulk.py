@@ -23,17 +23,17 @@ from . import worker_api
 from .api import TRANSITIONS, Action, BulkState, ConflictCount
 from .worker_api import ReapplyResults, Worker
 
-#: Batch sizes for marking rows and for reapplying them. A batch grows to the end of its last transaction.
+#: Rows per batch when changing states and when reapplying. A batch is extended so that no transaction is split.
 MARK_BATCH_ROWS: Final = 2000
 REAPPLY_BATCH_ROWS: Final = 1000
-#: Pause between batches, so that other requests reach the database, s.
+#: Pause between batches, so that other requests reach the database, in seconds.
 BATCH_DELAY_S: Final = 0.02
-#: Attempts per batch, and the delay between them, s.
+#: Attempts per batch, and the delay between them, in seconds.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
-#: The caller gets the final state if the job ends within this time, s.
+#: The caller gets the final state if the job ends within this time, in seconds.
 RESULT_TIMEOUT_S: Final = 1.5
-#: Conflicting rows get further passes, because a row may depend on a later one.
+#: The maximum number of passes over conflicting changes. A later pass helps if a change depends on a later one.
 MAX_PASSES: Final = 3
 #: Conflicts that reapplying other rows can resolve.
 _RESOLVABLE_CONFLICTS: Final = frozenset({"reference", "unique", "gone"})
@@ -54,7 +54,8 @@ class _WorkerSelection(Selection):
 class BulkJob(BackgroundTask[BulkState]):
     """Runs one bulk action at a time.
 
-    :param record: receives the final state, and before that the state of a job that outlasts :data:`RESULT_TIMEOUT_S`.
+    :param record: a callback that receives the job's final state. If the job takes longer than
+        :data:`RESULT_TIMEOUT_S`, the callback first receives its running state.
     """
 
     def __init__(self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkState], None]) -> None:
@@ -107,7 +108,7 @@ class BulkJob(BackgroundTask[BulkState]):
                 total=total,
             )
         self._thread.join(RESULT_TIMEOUT_S)
-        with self._lock:  # so that the start is never recorded after the end
+        with self._lock:  # The lock keeps the job's start from being recorded after its end.
             state = self.state()
             if state["under_way"]:
                 self._record(state)
@@ -128,7 +129,8 @@ class BulkJob(BackgroundTask[BulkState]):
             self._active_gateway.end_reapply()
         else:
             batches: Iterable[list[int]] = map(list, self._read_batches(only, MARK_BATCH_ROWS))
-            if action == "delete" and only.row:  # the filter needs the change that names the row
+            # All batches are read first, because the row filter refers to a change that is about to be deleted.
+            if action == "delete" and only.row:
                 batches = list(batches)
             for ids in batches:
                 if not self._stopping.is_set():
@@ -141,7 +143,7 @@ class BulkJob(BackgroundTask[BulkState]):
             self._record(self.state())
 
     def _mark_or_delete(self, action: str, ids: list[int], state: str) -> int:
-        """Mark or delete transactions, and return the number of their changes."""
+        """Change the state of quarantined transactions, or delete them. Return the number of affected changes."""
         if action == "delete":
             return self._send(worker_api.DeleteTransactions(ids=ids, state=state))["deleted"]
         before, after = TRANSITIONS[action]
@@ -166,7 +168,7 @@ class BulkJob(BackgroundTask[BulkState]):
         return bool(progressed and _RESOLVABLE_CONFLICTS & set(reasons) and not self._stopping.is_set())
 
     def _await_reapplied(self, ids: list[int]) -> ReapplyResults:
-        """Wait for the active gateway's result, even if the job is stopped, because applied changes must be marked."""
+        """Wait for the active gateway's result even if the job was stopped, so that applied changes are recorded."""
         while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
             time.sleep(BATCH_DELAY_S)
         if not reply["made"] and not reply["unfit"]:
@@ -174,7 +176,10 @@ class BulkJob(BackgroundTask[BulkState]):
         return reply
 
     def _read_batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
-        """Yield the sizes of transactions by their ids, in the order of their commits, until the job is stopped."""
+        """Yield batches of transactions in commit order, until the job is stopped.
+
+        Each batch maps the id of one change in each transaction to the number of changes in that transaction.
+        """
         position = None
         while not self._stopping.wait(BATCH_DELAY_S):
             page = self._send(
@@ -223,7 +228,7 @@ def build_no_result_error() -> RequestRefused:
 
 
 def build_bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, ...]]:
-    """Return the event for the start or end of a job: kind, severity, text, evidence. It has no row's values."""
+    """Return the kind, severity, text and details of the event for a bulk job's start or end, without row values."""
     n = f"{state['total'] if state['under_way'] else state['done']:,}"
     kind, started, ended = {
         "reapply": (

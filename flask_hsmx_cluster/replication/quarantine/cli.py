@@ -21,7 +21,7 @@ from ..storage.quarantine_filter import ROW_STATES, Filter
 from . import api, text
 from .export import generate_export_lines
 
-#: Polling interval for a comparison or a bulk job, s.
+#: Polling interval for a comparison or a bulk job, in seconds.
 POLL_INTERVAL_S = 0.5
 _CHANGE_ID = make_int_range(api.GetChange, "row_id")
 
@@ -274,7 +274,7 @@ def _run_bulk(
 
 
 def _confirm_bulk(action: api.Action, only: Filter, confirmed: bool) -> int:
-    """Count the changes that an action takes, and ask. Return the id of the newest change at that time."""
+    """Show how many changes a bulk action affects, and ask for confirmation. Return the id of the newest change."""
     wording = text.get_action_texts()[action]
     states = (only.state,) if only.state else wording.states
     pages = [send(api.ListChanges.matching(replace(only, state=state))) for state in states]

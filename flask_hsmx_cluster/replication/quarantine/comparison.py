@@ -71,7 +71,7 @@ class ComparisonManager(Manager):
         return self._differences.proofs()
 
     def record_events(self) -> str:
-        """Record the changes since the previous call as events, and start a comparison that is due."""
+        """Record events for the replicator's news since the last call, and start a comparison if one is due."""
         report = self._last_report()
         if not report.get("following"):
             return Sentence("no report yet")

@@ -18,7 +18,7 @@ Kind = Literal["changed", "exists", "order", "gone", "unique", "reference", "rul
 
 #: SQLSTATE classes of transient errors: connection, deadlock, resources, locks, shutdown.
 _TRANSIENT: Final = ("08", "25", "40", "53", "55P03", "57", "58", "XX")
-#: Suffix of a ``seen`` digest that also overrules the host's validating triggers.
+#: If a conflict's digest ends with this suffix, the overwrite also skips the host app's validating triggers.
 _UNCHECKED: Final = "!"
 
 
@@ -26,7 +26,7 @@ _UNCHECKED: Final = "!"
 class Conflict:
     """A quarantined change that conflicts with the active gateway's data.
 
-    :param name: its table and label.
+    :param name: the table name and the label of the changed row.
     :param present: the active gateway's conflicting row.
     """
 
@@ -49,7 +49,7 @@ class Conflict:
         )
 
     def _explain(self) -> tuple[str, str]:
-        """Return the message and the remedy."""
+        """Return the error message for this conflict, and its remedy."""
         name = self.name
         detail = self.detail
         compare = Sentence("Compare both versions and choose one.")
@@ -108,14 +108,14 @@ class Conflict:
 
 
 def has_values(present: Values | None, values: Values | None) -> bool:
-    """Return whether a row has these values, in the columns that both have. None stands for no row."""
+    """Return whether two rows are equal in the columns that both have. None means that a row does not exist."""
     if present is None or values is None:
         return present is values
     return all(present.get(name, value) == value for name, value in values.items())
 
 
 def is_transient(error: psycopg.Error) -> bool:
-    """Return whether another attempt may succeed. A trigger's refusal is final, except for the write fence's."""
+    """Return whether a retry may fix a database error. An error from a trigger is final, unless it means read-only."""
     if _is_plpgsql_raise(error):
         return isinstance(error, psycopg.errors.ReadOnlySqlTransaction)
     return error.sqlstate is None or error.sqlstate.startswith(_TRANSIENT)
@@ -127,12 +127,12 @@ def _is_plpgsql_raise(error: psycopg.Error) -> bool:
 
 
 class OverwriteConsent:
-    """The operator's permission to overwrite conflicting rows in one attempt at a transaction.
+    """The operator's permission to overwrite conflicting rows while one transaction is reapplied.
 
-    Conflicts are shown one at a time. The ``seen`` digest covers a conflict and all earlier ones, so nothing is
-    overwritten that was not shown, or has changed since.
+    The operator is shown one conflict at a time, with a digest of that conflict and all earlier ones. The digest
+    ensures that a row is overwritten only if the operator has seen it in its current state.
 
-    :param seen: the digest of the last conflict shown. Without it, ``overwrite`` covers every row.
+    :param seen: the digest of the last conflict that the operator saw. If it is empty, every row may be overwritten.
     """
 
     def __init__(self, overwrite: bool = False, seen: str = "") -> None:
@@ -144,7 +144,7 @@ class OverwriteConsent:
         self._first: Conflict | None = None
 
     def require(self, conflict: Conflict) -> None:
-        """Accept a conflict provisionally if the operator allows overwriting; see :meth:`confirm`.
+        """Accept a conflict for now if the operator allows overwriting. :meth:`confirm` makes the final decision.
 
         :raises DataConflict: overwriting is not allowed.
         """
@@ -157,7 +157,7 @@ class OverwriteConsent:
         self._used_up = self._digest == self._seen
 
     def confirm(self) -> None:
-        """Raise the first overruled conflict, unless the operator has seen all conflicts in their current state."""
+        """Raise the first accepted conflict as an error, unless the operator has seen every conflict as it is now."""
         if self._first and self._seen and not self._used_up:
             raise self._first.error()
 

@@ -36,9 +36,9 @@ COLUMNS = (
     "end_lsn",
     "batch",
 )
-#: Pause between the pages of an export, because the agent's rate limit is shared with other callers, s.
+#: Pause between the pages of an export, because the agent's rate limit is shared with other callers, in seconds.
 PAGE_DELAY_S = 0.02
-#: Attempts per page, and the delay between them, s.
+#: Attempts per page, and the delay between them, in seconds.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
 
@@ -131,7 +131,8 @@ def _format_line(cells: Iterable[object]) -> str:
 def _format_cell(value: object) -> str:
     """Return the text of one CSV cell, escaped against terminal control codes and spreadsheet formulas.
 
-    Many spreadsheets split lines at semicolons, whatever the quotes. The escapes are JSON's, so values stay exact.
+    Semicolons are escaped too, because many spreadsheets split cells at them even inside quotes. JSON escapes are used,
+    so the original values can be recovered.
     """
     text = "" if value is None else value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     text = escape_controls(text).replace(";", r"\u003b")

@@ -13,9 +13,9 @@ from .api import Change
 if TYPE_CHECKING:  # imported for type checking only: the agent and the web app do not load psycopg
     from ..postgres.catalog import SharedTable
 
-#: Maximum length of a label, characters.
+#: Maximum length of a label, in characters.
 MAX_LABEL_LENGTH = 80
-#: Columns that name a row, the best first. They are compared without underscores and the table's name as prefix.
+#: Column names that make good row labels, the best first. Underscores and a table-name prefix are ignored.
 _NAMES = (
     "code",
     "name",
@@ -39,10 +39,10 @@ _TEXT = re.compile(r"text|character.*|.*citext|inet|cidr|macaddr8?")
 def choose_label(
     declared: Sequence[str], table: SharedTable | None, key: Values | None, versions: Iterable[Values | None]
 ) -> str:
-    """Return a row's label: the values of the first candidate columns that have any, or else its key.
+    """Return a readable label for a row, taken from its best name-like columns, or else from its key.
 
     :param declared: the label columns that the host has declared.
-    :param table: None if it no longer exists.
+    :param table: the row's table, or None if the table no longer exists.
     :param versions: the known versions of the row, the newest last.
     """
     values = dict(key or {})
@@ -59,7 +59,7 @@ def format_change_name(change: Change) -> str:
 
 
 def format_row_name(table_name: str, label: str, key: Values | None) -> str:
-    """Return a row's table and label. Version 0.1 sends no label, so the key stands in."""
+    """Return a row's table name and label. Without a label, as sent by version 0.1, the row's key is used."""
     return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
@@ -74,7 +74,7 @@ def _list_candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
         if index.unique and index.plain and not set(index.columns).isdisjoint(texts)
     ]
     names = [name for name in _NAMES if name in plain]
-    # Many rows may have the same code, such as a status code.
+    # A "code" column that is not unique is tried last, because many rows may share a value such as a status code.
     for name in sorted(names, key=lambda name: name == "code" and (plain[name],) not in unique):
         yield (plain.get("firstname", ""), plain[name]) if name == "lastname" else (plain[name],)
     yield from unique

@@ -28,10 +28,10 @@ from .label import format_change_name
 from .reapply_requests import ReapplyClient
 from .router import GatewayRouter
 
-#: Interval and timeout of the requests for the peer's quarantine count and findings, s.
+#: Interval and timeout of the requests for the peer's quarantine count and findings, in seconds.
 PEER_POLL_INTERVAL_S: Final = 10.0
 PEER_POLL_TIMEOUT_S: Final = 5.0
-#: Interval between deletions of changes that are past their retention, s.
+#: Interval between deletions of changes that are past their retention, in seconds.
 EXPIRE_INTERVAL_S: Final = 3600.0
 
 
@@ -61,7 +61,8 @@ class QuarantineManager(Manager):
         self._differences = differences
         self._last_report = last_report
         self._when_shared = when_shared
-        self._peer_waiting: dict[str, int] = {}  # by node id, so that a new peer starts without a count
+        # The count is keyed by node id, so that a new peer does not inherit it.
+        self._peer_waiting: dict[str, int] = {}
         self._active_gateway = ReapplyClient(router, worker)
         self._bulk = BulkJob(worker, self._active_gateway, lambda state: store.record(*build_bulk_event(state)))
 
@@ -93,13 +94,13 @@ class QuarantineManager(Manager):
         return Sentence("Now in quarantine: %(n)s", n=report["quarantined"])
 
     def expire(self) -> str:
-        """Delete the changes that are past their retention, and finish what an interrupted action has left."""
+        """Delete changes whose retention period has ended, and clean up after any interrupted reapply."""
         deleted = 0
         more = self._worker.shared and bool(self._last_report())
         while more:
             try:
                 reply = self._worker.send(worker_api.ExpireChanges())
-            except ClusterError as error:  # the database's own alarms report that
+            except ClusterError as error:  # The database alarms already report this failure.
                 return error.message
             deleted += reply["deleted"]
             more = reply["more"]
@@ -155,7 +156,7 @@ class QuarantineManager(Manager):
                 self._peer_waiting = {only.node: values.read(api.ChangeCounts, page)["waiting"]}
             except ValueError:
                 raise UnreadableReply() from None
-        # The declared reply type is the REST API's, whose pages always have counts.
+        # The cast is needed because the declared reply type always has counts, but an export page has none.
         return cast_reply(request, {**page, "node": only.node or self._cluster.node_id})
 
     @handles(peer_api.PeerListChanges)
@@ -217,7 +218,7 @@ class QuarantineManager(Manager):
                 Sentence("This transaction takes long, and goes on as a bulk action."),
                 Sentence("The Quarantine page shows its result."),
             )
-        # Every viewer can read the events, so they name no row.
+        # The event does not name the row, because users without access to row values can read events.
         text = Sentence(
             "Quarantined change %(id)s to the table %(table)s was applied again on the active gateway",
             id=request.row_id,
@@ -229,7 +230,7 @@ class QuarantineManager(Manager):
         return {"made": True, "name": format_change_name(change), "changes": size}
 
     def _mark_reapplied(self) -> None:
-        """Mark the changes that an interrupted action has applied, so that none of them can be discarded."""
+        """Record as applied the changes that an interrupted reapply wrote, so that they cannot be discarded."""
         with suppress(ClusterError):  # discarding must work without an active gateway
             if marked := self._active_gateway.mark_reapplied():
                 text = Sentence("Quarantined changes applied again: %(n)s", n=f"{marked:,}")

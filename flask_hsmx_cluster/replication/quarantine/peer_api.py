@@ -18,9 +18,9 @@ from ..storage.quarantine_filter import MAX_IDS, BatchId, Ids, Name, Number, Sel
 from .api import Action, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
 from .worker_api import ReapplyProgress, ReapplyResults
 
-#: Timeout of a request that involves the peer's database, s.
+#: Timeout of a request that involves the peer's database, in seconds.
 TIMEOUT_S: Final = 20.0
-#: Timeout of a request that may be sent while a request from the peer is being served, s.
+#: The shorter timeout of a request that is sent while the peer waits for the reply to its own request, in seconds.
 NESTED_TIMEOUT_S: Final = TIMEOUT_S / 2
 
 
@@ -78,7 +78,7 @@ class PeerStartRepair(PeerRequest[Comparison], name="data_repair", timeout_s=TIM
 
 
 class PeerListChanges(PeerRequest[ChangeList], name="data_quarantine", timeout_s=TIMEOUT_S):
-    """A page of changes. Unless it is for an export, the reply also has the keys of :class:`.ChangeCounts`."""
+    """Ask the peer for a page of its quarantined changes. Except in an export, the reply includes counts."""
 
     after: Number
     limit: Number
@@ -108,7 +108,7 @@ class PeerDiscardChanges(ManyChanges, PeerRequest[Discarded], name="data_discard
 
 
 class PeerReapplyChange(OneChange, PeerRequest[Reapplied], name="data_reapply", timeout_s=TIMEOUT_S, repeatable=False):
-    """Have the active gateway apply the transaction of a change, and mark it."""
+    """Ask the peer to have one of its quarantined transactions reapplied, and to record it as applied."""
 
 
 class PeerStartBulkAction(
@@ -124,7 +124,7 @@ class PeerStartNarrowBulkAction(
 
 
 class PeerGetBulkAction(PeerRequest[BulkState], name="data_swept", timeout_s=TIMEOUT_S):
-    """The state of the running or last bulk action."""
+    """Ask the peer for the state of its running or most recent bulk action."""
 
 
 class PeerStopBulkAction(PeerRequest[BulkState], name="data_sweep_stop", timeout_s=TIMEOUT_S):
@@ -137,7 +137,7 @@ class PeerStopBulkAction(PeerRequest[BulkState], name="data_sweep_stop", timeout
 class ActiveReapplyChange(
     OneChange, PeerRequest[ReapplyProgress], name="data_apply", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
-    """Apply the transaction of one change. The sender asks again until it has the result."""
+    """Ask the active gateway to apply the transaction of one change. The sender polls until it has the result."""
 
 
 class ActiveReapplyChanges(
@@ -147,23 +147,23 @@ class ActiveReapplyChanges(
 
 
 class ActiveListUnmarked(PeerRequest[UnmarkedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S):
-    """List the first changes that were applied, but not marked because their action was interrupted."""
+    """Ask the active gateway which changes an interrupted reapply wrote without recording them as applied."""
 
 
 class ActiveEndReapply(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
-    """Release the cached data and the receipts of a finished reapply action."""
+    """Tell the active gateway that a reapply has finished, so that it can delete its caches and bookkeeping rows."""
 
 
 class LegacyReapplyChange(
     OneChange, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
-    """Reapply one change with a version before 0.3, which applies row by row and waits for the result."""
+    """Reapply one change as versions before 0.3 do: without the rest of its transaction, and without polling."""
 
 
 class LegacyReapplyChanges(
     ManyChanges, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
-    """Reapply several changes with a version before 0.3, which applies row by row and waits for the results."""
+    """Reapply several changes as versions before 0.3 do: row by row, and without polling."""
 
 
 # -- the archives -----------------------------------------------------------------------------------------------

@@ -35,9 +35,9 @@ def get_target(targets: Targets, change: Change) -> TargetTable:
 
 
 class ReapplyPlan:
-    """Tracks the locked rows that some changes affect, and their state after the transactions added so far.
+    """Plans the SQL that reapplies quarantined transactions, and tracks how each one would change the locked rows.
 
-    :param applied: the ids of changes that are in effect, but not marked so.
+    :param applied: the ids of changes that are already applied, although the quarantine still lists them as waiting.
     """
 
     def __init__(
@@ -64,9 +64,9 @@ class ReapplyPlan:
     def add(
         self, changes: Sequence[Change], consent: OverwriteConsent, *, whole: bool
     ) -> list[tuple[TargetTable, str]]:
-        """Return the statements of a transaction's changes.
+        """Add a transaction's changes to the plan, and return the SQL statements that apply them.
 
-        :param whole: these are all changes of the transaction.
+        :param whole: whether the given changes are the complete transaction.
         :raises DataConflict: a change conflicts. The plan is then unchanged.
         """
         pending, planned = self._rows.maps
@@ -121,7 +121,7 @@ class ReapplyPlan:
         if change.waits_for and change.waits_for not in self._applied and change.waits_for not in self._adding:
             return "order"
         if present is None:
-            # The peer's deletion may already have had the same side effects as this transaction, such as a refund.
+            # A missing row is harmless only in a delete-only transaction, or a refund might be applied twice.
             harmless = change.operation == "delete" and only_deletes and target.table.key
             return None if harmless else "changed"
         return None if has_values(present, change.base) else "changed"
@@ -140,7 +140,11 @@ class ReapplyPlan:
         return row
 
     def _put_row(self, target: TargetTable, key: Iterable[str], row: Row) -> None:
-        """Add a row to the plan. Rows with a known ctid come first, so that no other row's statement can match them."""
+        """Add a row to the plan.
+
+        Rows with a known physical location (ctid) are used first. Otherwise a statement that finds its row by value
+        could hit one of them.
+        """
         place = (target, tuple((name, row.values.get(name)) for name in key))
         rows = self._rows.get(place, [])
         self._rows[place] = [row, *rows] if row.place else [*rows, row]

@@ -36,14 +36,14 @@ SET LOCAL lock_timeout = '700ms';
 -- The write fence then queues its check once, when the owners' transaction ends, and not after each deferred check.
 SET LOCAL hsmx_cluster.to_be_checked = 'yes'"""
 
-#: By the id of a change: why its transaction was not applied, or None if it was.
+#: Maps a change's id to the error that kept its transaction from being applied, or to None on success.
 Outcomes = dict[int, ClusterError | None]
 
 
 class Reapplier:
     """Applies transactions from one gateway's quarantine.
 
-    :param receipts: has the active gateway's connection: a superuser's, in autocommit mode.
+    :param receipts: the record of applied changes. It holds a superuser's autocommit connection to the active gateway.
     :param active_id: the active gateway's node id.
     """
 
@@ -60,7 +60,8 @@ class Reapplier:
     def apply(self, ids: Sequence[int], *, overwrite: bool = False, seen: str = "") -> Outcomes:
         """Apply the transactions of these changes, in the order of their commits. Repeating this is harmless.
 
-        :param overwrite: with ``seen``, what may be overwritten in one transaction; see :class:`.OverwriteConsent`.
+        :param overwrite: whether conflicting rows may be overwritten. ``seen`` limits this to conflicts the operator
+            saw.
         :raises DatabaseFailure: another attempt may succeed, for example when this gateway may write again.
         """
         outcomes: Outcomes = {
@@ -85,7 +86,7 @@ class Reapplier:
         return outcomes
 
     def _look_up_tables(self, transaction: Transaction) -> None:
-        """Look up the tables of a transaction, or raise why it cannot be applied."""
+        """Look up the tables that a transaction changes, or raise an error if the transaction cannot be applied."""
         if transaction.truncates:
             raise RequestRefused(
                 Sentence("Emptying a whole table cannot be applied again."),
@@ -124,7 +125,7 @@ class Reapplier:
     def _commit(self, group: Sequence[Transaction], consent: OverwriteConsent) -> Outcomes:
         """Apply the conflict-free transactions of a group in one commit.
 
-        :raises DataConflict: the group has one transaction, which does not fit.
+        :raises DataConflict: the group consists of one transaction, and that transaction conflicts.
         """
         outcomes: Outcomes = {row_id: None for transaction in group for row_id in transaction.requested}
         targets = {name: self._targets[name] for transaction in group for name in transaction.tables}
@@ -148,7 +149,7 @@ class Reapplier:
                             raise
                         outcomes |= dict.fromkeys(transaction.requested, error)
                         continue
-                    # Rows that were found by comparison may belong together, so they are checked together.
+                    # Changes found by comparing tables may depend on each other, so they are checked together.
                     if script and defers and not changes[0].compared:
                         script.append((script[-1][0] if len(set(owner_of.values())) == 1 else None, CHECK_DEFERRED))
                     script += [(owner_of[target], statement) for target, statement in statements]
@@ -170,7 +171,7 @@ class Reapplier:
                 self._active.execute("SET CONSTRAINTS ALL DEFERRED")
 
     def _load_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
-        """Yield a group's changes by transaction. Only a group of one transaction can have several chunks."""
+        """Yield a group's changes in chunks that fit into memory. Only a single large transaction is split."""
         if len(group) == 1:
             for ids in group[0].chunks():
                 yield [(group[0], self._load(ids))]
@@ -234,7 +235,7 @@ def _build_state_refusal(state: str) -> RequestRefused | None:
 
 
 def _group_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
-    """Yield runs of transactions that fit into memory together."""
+    """Yield groups of consecutive transactions that fit into memory together."""
     group: list[Transaction] = []
     rows = size = 0
     for transaction in transactions:

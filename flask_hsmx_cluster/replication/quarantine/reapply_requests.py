@@ -17,9 +17,9 @@ from .bulk import BATCH_DELAY_S, build_no_result_error
 from .router import GatewayRouter
 from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
 
-#: How long one request waits for the replicator to apply transactions, s.
+#: How long one request waits for the replicator to apply transactions, in seconds.
 WORKER_TIMEOUT_S: Final = 1.0
-#: A single transaction that takes longer is left to a bulk job, s.
+#: If reapplying one transaction takes more than this many seconds, a background job finishes it.
 REAPPLY_TIMEOUT_S = 12.0
 #: Rows that an active gateway on a version before 0.3 is asked to apply at once.
 LEGACY_BATCH_ROWS: Final = 100
@@ -33,7 +33,10 @@ class ReapplyClient:
         self._worker = worker
 
     def reapply_change(self, change: peer_api.OneChange) -> int | None:
-        """Apply the transaction of one change, and mark it. Return its size, or None if it is still being applied."""
+        """Apply the transaction of one change, and record it as applied.
+
+        Return the number of changes in the transaction, or None if it is still being applied.
+        """
         ids = [change.row_id]
         try:
             if not self._await_reapplied(change):
@@ -48,19 +51,22 @@ class ReapplyClient:
         return marked
 
     def reapply_changes(self, ids: list[int]) -> ReapplyResults:
-        """Apply the transactions of these changes. The caller marks them. The results may cover the first ones only."""
+        """Apply the transactions of these changes. The caller must record them as applied.
+
+        The results may cover only the first few transactions.
+        """
         try:
             return _validate_results(self._router.send_to_active(peer_api.ActiveReapplyChanges(ids=ids)), ids)
         except UnknownRequest:
             return self._reapply_row_by_row(ids[0])
 
     def mark_reapplied(self) -> int:
-        """Mark what an interrupted action has applied, and return the number of changes."""
+        """Record as applied the changes that an interrupted reapply wrote, and return their number."""
         ids = self._router.send_to_active(peer_api.ActiveListUnmarked())["ids"]
         return self._mark_transactions(ids) if ids else 0
 
     def end_reapply(self) -> None:
-        with suppress(ClusterError):  # the active gateway also cleans up every hour
+        with suppress(ClusterError):  # If this request fails, the active gateway's hourly job cleans up instead.
             self._router.send_to_active(peer_api.ActiveEndReapply())
 
     def _await_reapplied(self, change: peer_api.OneChange) -> bool:
@@ -73,7 +79,7 @@ class ReapplyClient:
         return False
 
     def _reapply_row_by_row(self, transaction: int) -> ReapplyResults:
-        """Have an active gateway on a version before 0.3 apply a transaction, and mark each row that it has applied."""
+        """Reapply a transaction one row at a time, for an active gateway that runs a version before 0.3."""
         after = 0
         rejections: list[Rejection] = []
         while ids := self._list_change_ids(transaction, after):
@@ -108,7 +114,7 @@ def _validate_results(results: ReapplyResults, requested_ids: list[int]) -> Reap
 
 
 class ReapplyHandlers:
-    """Serves reapply requests on the active gateway. With a ``sender`` they concern the peer's quarantine."""
+    """Serves reapply requests on the active gateway. A request from the peer refers to the peer's quarantine."""
 
     def __init__(self, cluster: Cluster, worker: Worker) -> None:
         self._cluster = cluster

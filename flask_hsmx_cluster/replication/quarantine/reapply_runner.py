@@ -30,11 +30,13 @@ class _Job(NamedTuple):
 
 
 class ReapplyRunner:
-    """Applies quarantined changes, one request at a time. ``on_peer`` means that they are in the peer's quarantine.
+    """Applies quarantined changes, one request at a time.
 
-    Without ``wait_s`` a request waits for its result, as the agents of versions before 0.3 expect.
+    In its methods, ``on_peer`` means that the changes are in the peer's quarantine. A request without ``wait_s`` blocks
+    until it has a result, as agents before version 0.3 expect.
 
-    :param open_own: opens a connection to this gateway's database; ``open_peer``: to the peer's.
+    :param open_own: opens a connection to this gateway's database.
+    :param open_peer: opens a connection to the peer's database.
     """
 
     def __init__(
@@ -125,6 +127,6 @@ class ReapplyRunner:
 
     @contextmanager
     def _open_source(self, on_peer: bool) -> Iterator[QuarantineReader]:
-        """Open a quarantine on a separate connection, because the applying connection runs the host's code."""
+        """Open a quarantine on its own connection, because the connection that writes runs the host app's code."""
         with self._open_peer() if on_peer else self._open_own() as connection:
             yield QuarantineReader(connection, self._chains)

@@ -41,7 +41,7 @@ class Receipts:
         return fetch_one(self.active, _LIST, self._prefix) is not None
 
     def add(self, changes: Iterable[tuple[str, int]]) -> None:
-        """Record receipts for changes, each given by its batch and id, in the current transaction."""
+        """Record in the current transaction that these changes are applied. Each is given as (batch id, change id)."""
         runs: dict[str, int] = {}
         name = ""
         expected = None
@@ -53,7 +53,7 @@ class Receipts:
         self.active.execute(_ADD, (list(runs), list(runs.values())))
 
     def reconcile(self, source: Connection) -> set[int]:
-        """Remove the receipts whose changes are all marked. Return the ids of the changes that are not."""
+        """Delete the receipts of changes that the quarantine now lists as applied. Return the other changes' ids."""
         rows = self.active.execute(_LIST, (self._prefix,)).fetchall()
         if not rows:
             return set()

@@ -49,7 +49,7 @@ WHERE t.oid = new.oid"""
 _SET_RULES: Final = """
 UPDATE pg_rewrite r SET ev_enabled = new.enabled::"char" FROM unnest(%s::oid[], %s::text[]) AS new (oid, enabled)
 WHERE r.oid = new.oid"""
-# A session reads a table's triggers and rules again when its row in pg_class has changed.
+# This no-op update of pg_class makes the session reload the tables' triggers and rules.
 _RELOAD: Final = "UPDATE pg_class SET relhastriggers = relhastriggers WHERE oid = ANY(%s::oid[])"
 
 _NOT_CODE: Final = re.compile(r"--[^\n]*|/\*.*?\*/|\be'(\\.|[^'\\])*'|'[^']*'|(\$\w*\$).*?\2", re.DOTALL)
@@ -76,14 +76,16 @@ def is_check_only(source: str) -> bool:
 
 @contextmanager
 def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope, *, checks: bool) -> Iterator[bool]:
-    """Switch the current transaction to replaying. Run its deferred checks before leaving, or roll it back.
+    """Configure the current transaction's triggers and rules for reapplying quarantined changes.
 
-    :param checks: keep the host's triggers that only check.
-    :return: whether anything may be deferred.
+    Before leaving the context, the caller must run the deferred constraint checks or roll back.
+
+    :param checks: whether the host app's triggers that only validate rows stay enabled.
+    :return: whether the transaction may have deferred checks.
     """
     relations = [relation.oid for table in tables for relation in table.relations]
     names = join_with_commas(table.only for table in tables)
-    # No trigger can be created or dropped from now on.
+    # This lock keeps other sessions from creating or dropping triggers on the tables.
     active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))
     pairs = list(_read_triggers(active, relations, scope, checks))
     changed = [(usual, replaying) for usual, replaying in pairs if usual != replaying]

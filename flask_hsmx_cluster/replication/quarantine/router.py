@@ -15,7 +15,7 @@ from . import api
 
 
 class GatewayRouter:
-    """Sends a request to the right gateway. A local request uses the peer request's handler, without a ``sender``."""
+    """Sends a request to the gateway that must serve it. A request for this gateway goes directly to its handler."""
 
     def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
         self._cluster = cluster
@@ -35,7 +35,7 @@ class GatewayRouter:
         try:
             return self._rpc.send(request)
         except ClusterError as error:
-            if not isinstance(error, PeerUnavailable):  # otherwise the peer's error would look like this gateway's
+            if not isinstance(error, PeerUnavailable):  # The peer's name shows the operator where the error occurred.
                 error.message = Sentence("%(peer)s reports: %(text)s", peer=self.peer_name(), text=error.message)
             raise
 

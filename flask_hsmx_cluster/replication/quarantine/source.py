@@ -19,7 +19,7 @@ from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
 from ..storage.quarantine_store import NEW_KEY
 from .transactions import build_member_sql
 
-#: Changes, and their stored bytes, that are held in memory at once.
+#: The maximum number of changes, and of their bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
 CHUNK_BYTES: Final = 2 << 20
 
@@ -30,7 +30,7 @@ FROM {build_member_sql("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.n
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
-# An update that changes the key also counts under the new key, where the next change finds it.
+# An update that changes a row's key is also listed under the new key, because the next change uses that key.
 _PREVIOUS: Final = f"""
 SELECT id, previous FROM (
     SELECT id, has_base, lag(id) OVER (PARTITION BY schema_name, table_name, key::text COLLATE "C" ORDER BY id)
@@ -75,10 +75,10 @@ class Change:
 
 @dataclass
 class Transaction:
-    """The waiting changes of one transaction.
+    """The changes of one quarantined transaction that are neither applied nor discarded.
 
-    :param requested: the states of the changes by which it was asked for, by their ids.
-    :param sizes: the stored bytes of each waiting change, by its id.
+    :param requested: maps the id of each change that the caller asked for to its state.
+    :param sizes: maps the id of each waiting change to its stored size in bytes.
     """
 
     requested: dict[int, State] = field(default_factory=dict)
@@ -87,7 +87,7 @@ class Transaction:
     truncates: bool = False
 
     def chunks(self) -> Iterator[list[int]]:
-        """Yield the ids of its changes in parts that fit into memory."""
+        """Yield the ids of the transaction's changes in chunks that fit into memory."""
         chunk: list[int] = []
         size = 0
         for change_id, stored in self.sizes.items():
@@ -105,7 +105,7 @@ def fits_in_memory(rows: int, size: int) -> bool:
 
 
 class RowChangeChain:
-    """The previous change of the same row, for each change of one resync. Reading it once keeps a job linear."""
+    """Maps each change of one resync to the previous change of the same row. It is read only once, for speed."""
 
     def __init__(self, source: Connection, batch: str) -> None:
         self._ids = array("q")
@@ -117,7 +117,7 @@ class RowChangeChain:
                 self._previous.append(previous)
 
     def previous(self, change_id: int) -> int:
-        """Return the id of the previous change, or 0."""
+        """Return the id of the previous change to the same row, or 0 if there is none."""
         place = bisect_left(self._ids, change_id)
         return self._previous[place] if place < len(self._ids) and self._ids[place] == change_id else 0
 
@@ -125,7 +125,7 @@ class RowChangeChain:
 class QuarantineReader:
     """Reads transactions and changes from one gateway's quarantine.
 
-    :param chains: by batch. The caller keeps them for the length of a job.
+    :param chains: a cache of :class:`RowChangeChain` objects by batch id, which the caller keeps during a job.
     """
 
     def __init__(self, connection: Connection, chains: dict[str, RowChangeChain]) -> None:
@@ -135,7 +135,7 @@ class QuarantineReader:
     def transactions(self, ids: Sequence[int]) -> list[Transaction]:
         """Return the transactions of these changes in the order of their commits.
 
-        :raises RequestRefused: their resync has not finished, so their bases are not stored yet.
+        :raises RequestRefused: the resync that quarantined the changes has not finished yet.
         """
         transactions: dict[int, Transaction] = {}
         batches = set()
@@ -159,9 +159,9 @@ class QuarantineReader:
         return list(transactions.values())
 
     def changes(self, ids: Sequence[int]) -> Mapping[int, Change]:
-        """Return changes by their ids, each with its base: the row before the change.
+        """Return the changes keyed by id, each with the row as it was before the change.
 
-        :raises RequestRefused: one of them no longer waits.
+        :raises RequestRefused: one of the changes has been applied, discarded or deleted meanwhile.
         """
         changes = self._read(ids)
         if len(changes) < len(ids) or any(change.state != "kept" for change in changes.values()):
@@ -171,7 +171,7 @@ class QuarantineReader:
         for change in changes.values():
             earlier = known.get(previous[change.id])
             base = change.old_row or self._read_row_after(earlier, change.new_row or (), known)
-            # A base row inherited from a deleted change may lack a long value.
+            # The old row counts as unknown if it lacks a column, which can happen after a change was deleted.
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
         return changes
@@ -190,7 +190,7 @@ class QuarantineReader:
     def _read_row_after(
         self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]
     ) -> Values | None:
-        """Return the row after a change. An update omits unchanged long values; those in ``columns`` are filled in."""
+        """Return a row's values after a change, filling in the long values of ``columns`` that an update omitted."""
         if change is None or change.new_row is None:
             return None
         row = dict(change.new_row)

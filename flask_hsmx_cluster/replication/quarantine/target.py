@@ -25,7 +25,7 @@ Key = tuple[tuple[str, str | None], ...]
 
 #: Runs a transaction's deferred checks, as its original commit did.
 CHECK_DEFERRED: Final = "SET CONSTRAINTS ALL IMMEDIATE; SET CONSTRAINTS ALL DEFERRED"
-# A trigger may skip a row without an error.
+# This block checks each statement's row count, because a trigger can skip a row without raising an error.
 _RUN: Final = """
 DECLARE
     statement text;
@@ -44,7 +44,7 @@ END"""
 class Row(NamedTuple):
     """A row of the active gateway.
 
-    :param place: its table's oid and its ctid; None once it has been written.
+    :param place: the row's physical location as table oid and ctid. It is None once the row has been rewritten.
     """
 
     values: Values
@@ -73,7 +73,7 @@ class TargetTable:
         self._comparisons = {name: self._build_comparison(name) for name in table.key}
 
     def is_unique(self, key: Collection[str]) -> bool:
-        """Return whether these columns never have the same values in two rows, not even before a commit."""
+        """Return whether these columns identify at most one row, even in the middle of a transaction."""
         return not self.table.needs_full_identity and set(key) == set(self.table.key)
 
     def lock(self, owner: OwnerSession, keys: Iterable[Key]) -> dict[Key, list[Row]]:
@@ -127,7 +127,10 @@ class TargetTable:
         return "NULL" if value is None else self._escaping.escape_literal(value.encode()).decode()
 
     def _build_select(self, columns: Sequence[str], keys: Sequence[Key]) -> sql.Composed:
-        """Return the query for the rows that have these keys. Only a unique index is sure to have operators."""
+        """Return the query that selects and locks the rows with these keys.
+
+        The query uses equality operators only for columns with a unique index, because other columns may have none.
+        """
         stored = [sql.Identifier("t", name) for name in columns]
         locked = sql.SQL(
             "SELECT {number}, t.tableoid, t.ctid::text, to_json(ARRAY[{values}]) FROM {tables} FOR UPDATE OF t"

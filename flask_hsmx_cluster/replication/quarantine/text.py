@@ -16,16 +16,16 @@ from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RE
 from .api import Action, BulkState, Change, ChangePage, Reapplied
 from .label import format_change_name
 
-#: Longest value shown in a table, characters.
+#: Longest value shown in a table, in characters.
 MAX_VALUE_LENGTH = 300
 
 
 @dataclass(frozen=True)
 class ColumnCells:
-    """One column of a row, in the cells of a table.
+    """The values that one database column has in the rows being compared, formatted for display.
 
-    :param cells: values as text; ``–`` where there is none.
-    :param differs: they are not alike.
+    :param cells: the values as text. A missing value is shown as ``–``.
+    :param differs: whether the values differ.
     """
 
     column: str
@@ -60,7 +60,7 @@ def describe_change(row: Change) -> str:
 
 
 def describe_note(stored: str) -> str:
-    """Return the text for a row's ``note``."""
+    """Return the displayed text for the note that is stored with a quarantined change."""
     return {
         CHANGED_ON_BOTH: _("Also changed on the other gateway"),
         FOUND_BY_COMPARISON: _("Found by comparing all rows. How and when this row changed is unknown."),
@@ -68,7 +68,7 @@ def describe_note(stored: str) -> str:
 
 
 def describe_reapplied(reply: Reapplied) -> str:
-    """Confirm that one change was reapplied. Version 0.1 does not name the row."""
+    """Return the message that confirms a reapplied change. It names the row unless the peer runs version 0.1."""
     if (name := reply.get("name")) is None:
         return describe_processed("reapply", 1)
     text = _("The change to %(name)s was applied again.", name=escape_controls(name[:300]))
@@ -78,7 +78,7 @@ def describe_reapplied(reply: Reapplied) -> str:
 
 
 def describe_included(others: int) -> str:
-    """Say that an action takes more changes than were selected."""
+    """Return the notice that an action also affects unselected changes in the same transactions."""
     return ngettext(
         "This includes %(n)s other change that was committed together with the selection.",
         "This includes %(n)s other changes that were committed together with the selection.",
@@ -87,7 +87,7 @@ def describe_included(others: int) -> str:
 
 
 def describe_transaction(row: Change) -> str:
-    """Say how many other changes a change's transaction has; "" if none."""
+    """Return a sentence on how many other changes are in a change's transaction, or "" if there are none."""
     others = row.get("transaction_changes", 1) - 1
     if not others:
         return ""
@@ -104,10 +104,10 @@ def describe_retention() -> str:
 
 @dataclass(frozen=True)
 class Section:
-    """The entries of a list that belong to one table.
+    """The listed quarantined changes that belong to one database table.
 
-    :param table: its whole name; "" in a list that is not grouped.
-    :param summary: how many changes and rows it has on all pages.
+    :param table: the table's qualified name. It is empty if the list is not grouped by table.
+    :param summary: a text with the table's numbers of changes and changed rows, over all pages.
     """
 
     table: str
@@ -116,7 +116,7 @@ class Section:
 
 
 def group_by_table(page: ChangePage, grouped: bool, resync: str) -> list[Section]:
-    """Return a page of the list by table. The count of a table's changes is that of all resyncs."""
+    """Group a page of quarantined changes by table. Each table's count covers all resyncs."""
     if not grouped:
         return [Section("", "", page["rows"])]
     by_table: dict[str, list[Change]] = {}
@@ -141,12 +141,12 @@ def describe_waiting(waiting: int) -> str:
 
 
 def format_change_count(total: int) -> str:
-    """Return a number of changes."""
+    """Return a count of changes as text, such as ``3 changes``."""
     return ngettext("%(n)s change", "%(n)s changes", total)
 
 
 def compare_before_and_after(row: Change) -> list[ColumnCells]:
-    """Return a quarantined row: each column before and after the change."""
+    """Return each column of a quarantined row with its values before and after the change."""
     old = row["old_row"]
     new = row["new_row"]
     key = row["key"]
@@ -160,7 +160,7 @@ def compare_conflicting_rows(error: DataConflict) -> list[ColumnCells]:
 
 
 def _compare_columns(left: Values | None, right: Values | None) -> list[ColumnCells]:
-    """Return two rows column by column, those that differ first."""
+    """Return the values of two rows side by side, with the differing columns first."""
     columns = dict.fromkeys([*(left or {}), *(right or {})])
     rows = []
     for column in columns:
@@ -189,7 +189,7 @@ SIGNS = {"equal": "=", "different": "≠", "unknown": "?"}
 class Progress:
     """The progress of a comparison or bulk job.
 
-    :param done: of ``total`` rows of all tables.
+    :param done: how many of the ``total`` rows have been processed.
     """
 
     text: str
@@ -217,7 +217,7 @@ def describe_comparison_progress(state: Comparison) -> Progress:
 
 
 def describe_table_result(table: TableComparison) -> str:
-    """Describe the result for one table."""
+    """Describe the result of comparing one table between the gateways."""
     if table["equal"]:
         return _("equal")
     parts = []
@@ -241,7 +241,7 @@ def describe_table_result(table: TableComparison) -> str:
 
 
 def describe_verdict(verdict: Verdict) -> str:
-    """Describe the result for all tables."""
+    """Describe the overall result of comparing the gateways' databases."""
     return {
         "equal": _("Both gateways have the same data."),
         "different": _("The data of the two gateways differs."),
@@ -250,7 +250,7 @@ def describe_verdict(verdict: Verdict) -> str:
 
 
 def describe_repair(repaired: RepairSummary) -> str:
-    """Describe a repair."""
+    """Describe the result of repairing the rows that differed between the gateways."""
     return _(
         "Repaired from the active gateway: %(tables)s. Changes moved to quarantine: %(n)s.",
         tables=escape_controls(", ".join(repaired["tables"])),
@@ -259,7 +259,7 @@ def describe_repair(repaired: RepairSummary) -> str:
 
 
 def is_internal_table(table: TableComparison) -> bool:
-    """Return whether a table is internal. Those are shown only if they differ."""
+    """Return whether a table belongs to the cluster itself. Such a table is shown only if it differs."""
     return table["table"].startswith("hsmx_cluster.")
 
 
@@ -268,10 +268,12 @@ def is_internal_table(table: TableComparison) -> bool:
 
 @dataclass(frozen=True)
 class ActionTexts:
-    """The wording of a bulk action.
+    """The texts that the user interface shows for one bulk action.
 
-    :param states: of the changes that it applies to.
-    :param button: selects all changes of a list; ``selected``: the ticked ones; ``confirm``: starts the action.
+    :param states: the states of the changes that the action applies to.
+    :param button: the label of the button that acts on all listed changes.
+    :param selected: the label of the button that acts on the ticked changes.
+    :param confirm: the label of the button that starts the action.
     """
 
     states: tuple[str, ...]
@@ -331,7 +333,7 @@ def get_action_texts() -> dict[Action, ActionTexts]:
 
 
 def format_confirmation(action: str, total: int) -> str:
-    """Ask to confirm a bulk action."""
+    """Return the question that asks the operator to confirm a bulk action."""
     return {
         "reapply": ngettext("Apply %(n)s change again?", "Apply %(n)s changes again?", total),
         "discard": ngettext("Discard %(n)s change?", "Discard %(n)s changes?", total),

@@ -15,14 +15,14 @@ from ..postgres.names import SCHEMA
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
 from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition
 
-#: Rows that one statement of :func:`expire_changes` touches.
+#: The maximum number of rows that one statement of :func:`expire_changes` updates or deletes.
 EXPIRE_ROWS: Final = 20_000
 
-#: The values of :data:`.store.TRANSACTION`, as text.
+#: A transaction's position in commit order: its sort key, with each value as text.
 Position = Sequence[str]
 START: Final[Position] = ("-infinity", "0/0", "0")
 
-# A resync that has not finished still needs its rows, and would store them again.
+# This excludes the changes of an unfinished resync, which still needs them and would quarantine them again.
 _RESYNCED: Final = "batch NOT IN (SELECT batch FROM hsmx_cluster.dirty_key)"
 _SET_DECIDED_AT: Final = f"""
 UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THEN now() END WHERE id IN (
@@ -31,8 +31,7 @@ UPDATE hsmx_cluster.quarantine SET decided_at = CASE WHEN decided_at IS NULL THE
 _EXPIRED: Final = f"""
 SELECT id FROM hsmx_cluster.quarantine WHERE decided_at < now() - interval '{RETENTION_DAYS} days'
     AND (state <> 'kept' OR schema_name = '{SCHEMA}') AND {_RESYNCED} LIMIT {EXPIRE_ROWS}"""
-# A change's base is the result of the row's previous change. If that one is deleted, its result is stored as the old
-# row.
+# Before a change is deleted, its resulting row is stored as the old row of the next change to the same row.
 _PASS_ON_OLD_ROWS: Final = f"""
 UPDATE hsmx_cluster.quarantine AS heir SET old_row = (
     SELECT coalesce(old_row, '{{}}') || new_row FROM hsmx_cluster.quarantine WHERE id = change.previous)
@@ -51,9 +50,10 @@ WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'ins
 
 
 def build_member_sql(condition: str) -> str:
-    """Return a FROM clause: ``chosen`` is a transaction with changes that meet a condition, ``member`` each change.
+    """Return a FROM clause that lists all changes of each transaction in which some change meets a condition.
 
-    ``chosen.ids`` are those that meet it. ``OFFSET 0`` keeps the planner to one index lookup for each transaction.
+    The alias ``chosen`` is the transaction, ``chosen.ids`` are its matching changes, and ``member`` is each of its
+    changes. ``OFFSET 0`` makes PostgreSQL use one index lookup per transaction.
     """
     return f"""(
         SELECT {TRANSACTION}, array_agg(id ORDER BY id) FROM hsmx_cluster.quarantine WHERE {condition} GROUP BY 1, 2, 3
@@ -65,10 +65,10 @@ def build_member_sql(condition: str) -> str:
 
 @dataclass(frozen=True)
 class Page:
-    """Transactions in the order of their commits.
+    """A page of quarantined transactions, in commit order.
 
-    :param sizes: by a change's id, how many changes its transaction has in the filter's state.
-    :param last: where the next page begins.
+    :param sizes: maps one change id per transaction to the number of that transaction's changes in the filter's state.
+    :param last: the position after which the next page begins.
     """
 
     sizes: dict[int, int]
@@ -85,14 +85,17 @@ def list_page(own: Connection, only: Filter, after: Position) -> Page:
             ORDER BY {TRANSACTION} LIMIT %s
         ) AS change (id, at, lsn, number) GROUP BY at, lsn, number ORDER BY change.at, change.lsn, change.number"""
     with own.transaction():
-        own.execute("SET LOCAL enable_sort = off")  # without statistics, each page would sort all rows
+        own.execute("SET LOCAL enable_sort = off")  # Otherwise PostgreSQL may sort all rows for each page.
         rows = own.execute(query.encode(), (*parameters, *after, only.limit)).fetchall()
     counts = read_transaction_sizes(own, [row[0] for row in rows], only.state)
     return Page({row[0]: counts.get(row[0], 0) for row in rows}, rows[-1][1:] if rows else after)
 
 
 def read_transaction_sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
-    """Return for each change how many changes its transaction has in a state; "" is any."""
+    """Return the number of changes in each given change's transaction.
+
+    If ``state`` is given, only changes in that state are counted.
+    """
     query = f"""
         SELECT unnest(ids), size FROM (
             SELECT ids, (SELECT count(*) FROM hsmx_cluster.quarantine WHERE ({TRANSACTION}) = (at, lsn, number)
@@ -104,7 +107,7 @@ def read_transaction_sizes(own: Connection, ids: Sequence[int], state: str = "")
 
 
 def count_changes(own: Connection, only: Filter) -> int:
-    """Return how many changes an action takes: those that match, and those committed with them."""
+    """Return how many changes a bulk action affects: the matching changes, and the rest of their transactions."""
     condition, parameters = build_condition(only)
     if not (only.table or only.row or only.ids):
         return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
@@ -115,7 +118,7 @@ def count_changes(own: Connection, only: Filter) -> int:
 
 
 def mark_transactions(own: Connection, ids: Sequence[int], before: State, after: State) -> int:
-    """Change the state of the transactions of those changes that are in state ``before``; return how many changes."""
+    """Move the transactions of these changes from state ``before`` to ``after``. Return the number of changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
         WHERE id = ANY(ARRAY(SELECT member.id FROM {build_member_sql("id = ANY(%(ids)s) AND state || '' = %(before)s")}
@@ -125,9 +128,9 @@ def mark_transactions(own: Connection, ids: Sequence[int], before: State, after:
 
 
 def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
-    """Delete the applied or discarded changes of these transactions; return how many.
+    """Delete the applied or discarded changes of these transactions, and return their number.
 
-    :param state: only those in this state; "": in either.
+    :param state: if not empty, only changes in this state are deleted.
     """
     condition, values = build_condition(Filter(state=state, decided=True))
     query = f"SELECT member.id FROM {build_member_sql('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
@@ -138,7 +141,7 @@ def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
 def expire_changes(own: Connection) -> tuple[int, bool]:
     """Delete a batch of changes that were applied or discarded long ago. Return their number, and whether more remain.
 
-    Versions before 0.3 note no time, so the time of their decisions begins now.
+    Versions before 0.3 did not store when a change was applied or discarded. The retention of such changes starts now.
     """
     with translate_errors(Sentence("The quarantine cannot be written")):
         if own.execute(_SET_DECIDED_AT.encode()).rowcount == EXPIRE_ROWS:
@@ -151,6 +154,6 @@ def _delete(own: Connection, query: str, *parameters: object) -> int:
     """Delete the changes whose ids a query selects, and return how many."""
     with own.transaction():
         ids = fetch_one(own, f"SELECT ARRAY({query})", *parameters)
-        own.execute("SET LOCAL enable_seqscan = off")  # without statistics, each row would read the whole table
+        own.execute("SET LOCAL enable_seqscan = off")  # Otherwise PostgreSQL may scan the whole table for each row.
         own.execute(_PASS_ON_OLD_ROWS.encode(), {"ids": ids}, prepare=False)
         return own.execute("DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(%s)", (ids,)).rowcount

@@ -24,9 +24,9 @@ from ..storage.quarantine_store import QuarantinedRow
 from . import label, transactions, worker_api
 from .api import ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
 
-#: Maximum JSON bytes of one page: it must fit into one sealed message between the agents.
+#: The maximum size of one page in bytes of JSON. A page must fit into one message between the agents.
 PAGE_BYTES: Final = 120_000
-#: JSON bytes for the values of one row, in a list and in the detail view.
+#: The maximum bytes of JSON for one row's values, in a list and in the detail view.
 LIST_VALUE_BYTES: Final = 2_000
 DETAIL_VALUE_BYTES: Final = 100_000
 #: Maximum number of tables that a list offers as filters.
@@ -43,7 +43,7 @@ _TABLES = f"""
 SELECT schema_name || '.' || table_name, count(*) FROM hsmx_cluster.quarantine
 WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 1 LIMIT {MAX_TABLES}
 """
-#: Characters of a value per reply. Even fully escaped, they must fit into one message between the agents.
+#: The maximum characters of a long value in one reply. Even fully escaped, they fit into one message.
 VALUE_PART_LENGTH: Final = 80_000
 
 

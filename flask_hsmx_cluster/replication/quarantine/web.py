@@ -62,14 +62,14 @@ class DeleteArchiveForm(forms.BaseForm):
 
 
 class _ReturnLink(TypedDict):
-    """The template context that leads back to the list as it was filtered. Pages and forms pass ``back`` on."""
+    """The template variables for a link back to the filtered list. ``back`` holds the filter as a query string."""
 
     back: str | None
     list_url: str
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the routes, the menu entries and the masks."""
+    """Add the quarantine's routes and menu entries, and the functions that hide row values in replies."""
     for method, path, endpoint, view in (
         ("GET", "/quarantine", "quarantine", show_quarantine),
         ("GET", "/quarantine/row", "quarantine_row", show_change),
@@ -128,14 +128,14 @@ def _parse_optional_id(field: str) -> int:
 
 
 def _build_list_query(only: Filter) -> dict[str, str | int]:
-    """Return the arguments of the list's address for a filter."""
+    """Return the URL query arguments that show the quarantine list with a filter."""
     names = ("table", "state", "batch", "row", "transaction")
     return {name: getattr(only, name) for name in names if getattr(only, name) != getattr(Filter, name)}
 
 
 def _build_return_link(node: str) -> _ReturnLink:
     query = _build_list_query(_clipped_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True))))
-    build_url: Callable[..., str] = url_for  # the keywords of url_for have other types
+    build_url: Callable[..., str] = url_for  # The looser type lets the type checker accept ``**query``.
     return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
 
 
@@ -202,7 +202,8 @@ def show_quarantine() -> PageResponse:
     only = replace(_clipped_filter(request.args), node=node, after=max(0, request.args.get("after", 0, type=int)))
     grouped = not (only.row or only.transaction)
     changes, problem = _try_send(api.ListChanges.matching(replace(only, grouped=grouped)))
-    if isinstance(problem, RequestRefused) and grouped:  # an agent that still runs 0.2.0 cannot group
+    # An agent of version 0.2.0 refuses grouping, so the request is repeated without it.
+    if isinstance(problem, RequestRefused) and grouped:
         changes, problem = _try_send(api.ListChanges.matching(only))
     bulk_state, problem = (None, problem) if problem else _try_send(api.GetBulkAction(node=node))
     for gateway in gateways:
@@ -542,7 +543,7 @@ def _parse_action(field: str) -> tuple[api.Action, text.ActionTexts]:
 
 @requires_permission("view")
 def rest_list_changes() -> Response:
-    """Return a page of rows."""
+    """Return a page of quarantined changes as JSON."""
     after = request.args.get("after", 0, type=int)
     limit = request.args.get("limit", Filter.limit, type=int)
     return _json_reply(api.ListChanges.matching(replace(_parse_filter(request.args), after=after, limit=limit)))
@@ -550,7 +551,7 @@ def rest_list_changes() -> Response:
 
 @requires_permission("view")
 def rest_get_change(row_id: int) -> Response:
-    """Return one row with its values."""
+    """Return one quarantined change with its column values as JSON."""
     return _json_reply(api.GetChange(node=request.args.get("node", ""), row_id=row_id))
 
 

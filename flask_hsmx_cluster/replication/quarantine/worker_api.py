@@ -24,7 +24,11 @@ class IdList(TypedDict):
 
 
 class TransactionPage(TypedDict):
-    """Each transaction as a change's id and its number of changes. The next page begins at ``position``."""
+    """A page of quarantined transactions.
+
+    Each transaction is a pair: the id of one of its changes, and its number of changes. ``position`` is the cursor of
+    the next page.
+    """
 
     transactions: list[tuple[int, int]]
     position: list[str]
@@ -49,7 +53,7 @@ class ReapplyProgress(TypedDict):
 
 
 class Rejection(TypedDict):
-    """Why a transaction was not applied. Only the first of each ``kind`` has a ``text``."""
+    """The reason why a transaction was not applied. Only the first rejection of each ``kind`` has a ``text``."""
 
     id: int
     kind: str
@@ -85,7 +89,7 @@ class FilterArguments(Arguments):
 
 
 class StateChange(Arguments):
-    """A state transition of changes. Only changes in the state ``before`` are marked."""
+    """The arguments that move quarantined changes to a new state. Only changes in state ``before`` are moved."""
 
     ids: list[int]
     before: State
@@ -93,7 +97,7 @@ class StateChange(Arguments):
 
 
 class WorkerListChanges(FilterArguments, WorkerRequest[ChangeList], name="quarantine"):
-    """A page of changes. Unless it is for an export, the reply also has the keys of :class:`.ChangeCounts`."""
+    """Ask the replicator for a page of quarantined changes. Except in an export, the reply includes counts."""
 
     names: dict[str, str]  #: gateway names by node id
 
@@ -147,7 +151,7 @@ class ListChangeIds(FilterArguments, WorkerRequest[IdList], name="quarantine_ids
 
 
 class MarkChanges(StateChange, WorkerRequest[Marked], name="mark"):
-    """Change the state of these changes only."""
+    """Change the state of exactly these changes, not of the rest of their transactions."""
 
 
 # -- on the active gateway --------------------------------------------------------------------------------------
@@ -174,8 +178,8 @@ class WorkerReapplyChanges(FromQuarantine, WorkerRequest[ReapplyResults], name="
 
 
 class WorkerListUnmarked(FromQuarantine, WorkerRequest[IdList], name="unmarked_changes"):
-    """List the first changes that were applied, but not marked because their action was interrupted."""
+    """Ask the replicator which changes an interrupted reapply wrote without recording them as applied."""
 
 
 class WorkerEndReapply(WorkerRequest[None], name="release_quarantine"):
-    """Release the cached data of a finished reapply action, and the receipts of marked changes."""
+    """Tell the replicator that a reapply has finished, so that it can delete its caches and bookkeeping rows."""

@@ -23,9 +23,10 @@ class ArchivedTable(TypedDict):
 @named("AsideSet")
 @keeps_unknown_keys
 class Archive(TypedDict):
-    """The tables that were archived together, in the schema ``name``. Only the largest are ``listed``.
+    """A set of tables that were archived together in the schema ``name``.
 
-    ``kept_at`` is empty if the time is unknown. ``current`` marks the archive of the present or last cluster.
+    ``listed`` holds only the largest tables. ``kept_at`` is the time of archiving, or empty if that is unknown.
+    ``current`` is true for the archive of the current or most recent cluster.
     """
 
     name: str

@@ -21,9 +21,9 @@ from ..postgres.row_sql import join_identifiers, join_with_commas
 from .archive_info import Archive, ArchivedTable
 from .schema import grant_read_to_owners
 
-#: The current archive. Older ones get a timestamp suffix.
+#: The schema of the current archive. The schemas of older archives have a timestamp suffix.
 ASIDE: Final = "hsmx_cluster_aside"
-#: PostgreSQL cuts longer names, bytes.
+#: The maximum length of a PostgreSQL identifier, in bytes.
 MAX_NAME_LENGTH: Final = 63
 #: Maximum number of archives listed (newest first), and of tables in each (largest first).
 MAX_ARCHIVES: Final = 20
@@ -48,7 +48,7 @@ FROM pg_class c WHERE c.relnamespace = to_regnamespace(%s) AND c.relkind = 'r' O
 def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "") -> None:
     """Copy tables into the archive. Each copy's comment holds the original table's full name.
 
-    :param stamp: sets them apart from other copies of the same tables.
+    :param stamp: a name prefix that distinguishes these copies from earlier copies of the same tables.
     """
     for source in describe_tables(connection, [TableSpec(*name) for name in names]).values():
         _copy_table(connection, source, stamp)
@@ -62,7 +62,7 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
         at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
         connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
-    # Values of the host's own types are kept as text: the copy must not keep a migration from dropping a type.
+    # Columns of custom types are copied as text, so that the copy does not stop a migration from dropping a type.
     columns = join_with_commas(
         sql.SQL("{0}" if column.type.portable else "{0}::text AS {0}").format(sql.Identifier(name))
         for name, column in source.every.items()
@@ -72,7 +72,7 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
         rows = owners.of(source.oid).select(sql.SQL("SELECT {} FROM {}").format(columns, source.only), types)
         connection.execute(sql.SQL("CREATE TABLE {} ({}) AS {}").format(copy, join_identifiers(source.every), rows))
     connection.execute(sql.SQL("COMMENT ON TABLE {} IS {}").format(copy, sql.Literal(qualified_name)))
-    connection.execute(sql.SQL("ANALYZE {}").format(copy))  # for the row estimate
+    connection.execute(sql.SQL("ANALYZE {}").format(copy))  # This gives the archive list its row estimate.
 
 
 def rotate_archive(connection: Connection) -> None:

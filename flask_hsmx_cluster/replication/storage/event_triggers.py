@@ -22,7 +22,7 @@ _GUARDED: Final = "SELECT tgrelid FROM pg_trigger WHERE tgname ~ '^hsmx_cluster_
 #: Matches an ALTER TABLE up to the table's name.
 _ALTER: Final = r"""\malter\s+table(\s|/\*.*\*/|--[^\n]*\n|if\s+exists|only)*(("[^"]+"|[^\s."]+)\s*\.\s*)*"?"""
 
-# These tables are not a versioned schema step, so that a downgrade stays possible.
+# These tables are created outside the versioned schema migrations, so that a downgrade stays possible.
 _FUNCTIONS: Final = rf"""
 -- A table's state before an ALTER TABLE. Rows exist only during that statement.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.altering (

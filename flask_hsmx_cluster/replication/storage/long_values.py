@@ -16,7 +16,7 @@ from ..postgres import owner_rights
 from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection
 
-#: Triggers fire in the order of their names, and one of the host's may move the row into the filter.
+#: The name makes this trigger fire last, after any host app trigger that changes whether the row is shared.
 TRIGGER: Final = "zz_hsmx_cluster_detoast"
 FUNCTION: Final = """
 -- The trigger's argument is the row condition. The function runs with the writer's rights, as guard_row() does.
@@ -36,8 +36,8 @@ EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception THEN
 END
 $$;
 """
-#: Selects the tables that have the trigger, and its condition. The condition is NULL if the trigger is disabled on the
-#: table or a partition.
+#: Selects each table that has the trigger, with the trigger's condition.
+#: The condition is NULL if the trigger is disabled on the table or on one of its partitions.
 _INSTALLED: Final = b"""
 SELECT tgrelid, tgrelid::regclass::text, CASE WHEN NOT EXISTS (
     SELECT FROM pg_trigger part WHERE part.tgname = t.tgname AND part.tgenabled NOT IN ('O', 'A')
@@ -51,7 +51,7 @@ _CREATE: Final = (
 
 
 def build_trigger_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
-    """Yield the statements that install the long-value trigger on exactly the tables with a row filter."""
+    """Yield SQL that adds the trigger for long (TOAST) values to row-filtered tables, and drops it from all others."""
     installed = connection.execute(_INSTALLED, (TRIGGER,)).fetchall()
     conditions = {oid: condition for oid, _, condition in installed}
     filtered = {table.oid: table for table in tables if table.rows}

@@ -41,12 +41,12 @@ SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key, hsmx_cluster.node
 
 @dataclass(frozen=True)
 class MigrationState:
-    """The migration state of one database. A step is named after its starting revision; see :mod:`.migration_triggers`.
+    """The migration state of one database. A migration step is identified by the Alembic revision it starts from.
 
-    :param running: the command is migrating it.
-    :param migrated: the command has changed it, and the gateways have not resynced since.
-    :param taken: the steps that it has taken in this cluster.
-    :param skipped: those whose data its rows lack.
+    :param running: whether ``flask cluster migrate`` is migrating the database now.
+    :param migrated: whether that command has changed the database since the last resync.
+    :param taken: the migration steps that the database has run while in this cluster.
+    :param skipped: the migration steps whose data changes are missing from the database.
     :param new_tables: the tables into which a step has moved shared data while they were not replicated.
     """
 
@@ -67,9 +67,10 @@ def read_state(connection: Connection) -> MigrationState | None:
 
 
 def exchange_steps(own: Connection, active: Connection) -> MigrationState | None:
-    """On the passive gateway: exchange the taken and skipped migration steps with the peer, and return its state.
+    """Exchange the lists of run and skipped migration steps with the active gateway, and return its migration state.
 
-    The active gateway's new tables are shared here too, unless the migration has given this gateway rows of its own.
+    This runs on the passive gateway. It also starts sharing the active gateway's new tables, unless the migration has
+    already filled them here.
     """
     state = read_state(active)
     own.execute(_RECORD_PEER_STEPS, (list(state.skipped) if state else None,))
@@ -116,7 +117,7 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
 
 
 def is_pending(*connections: Connection) -> bool:
-    """Return whether the command has begun to migrate one of these databases, and they have not resynced since."""
+    """Return whether a migration of one of these databases has begun and has not been followed by a resync yet."""
     return any(state.running or state.migrated for state in map(read_state, connections) if state is not None)
 
 
@@ -126,9 +127,9 @@ def format_revision(revision: str) -> str:
 
 
 def mark_migrated(connection: Connection, term: int | None) -> None:
-    """Have the next resync compare every row.
+    """Record that a migration has changed this database, so that the next resync compares every row.
 
-    :param term: this gateway's, if it has no unreplicated writes.
+    :param term: this gateway's election term, or None if the gateway may have unreplicated writes.
     """
     unmark_migrated(connection)
     connection.execute(_MARK, (MIGRATED, term))
@@ -139,18 +140,21 @@ def unmark_migrated(connection: Connection) -> None:
 
 
 def differs_only_by_migration(connection: Connection) -> bool:
-    """Return whether this gateway's rows differ only by a migration: it has not been active since."""
+    """Return whether only a migration has changed this gateway's rows, because it has not been active since."""
     return bool(fetch_one(connection, _UNWRITTEN, MIGRATED))
 
 
 def forget_own_rows(connection: Connection) -> None:
-    """Drop the dirty keys and the need for receipts before all rows are replaced. The keys may have a former type."""
+    """Forget which rows this gateway has changed, because all rows are about to be replaced by the peer's.
+
+    The stored keys cannot be kept, because a migration may have changed their column types.
+    """
     connection.execute("DELETE FROM hsmx_cluster.dirty_key WHERE schema_name <> %s", (SCHEMA,))
     connection.execute("UPDATE hsmx_cluster.migration_step SET has_data = false WHERE has_data")
 
 
 def list_undeclared_tables(connection: Connection, scope: Scope) -> Iterator[TableScope]:
-    """Yield the new tables that are shared until a firmware declares them."""
+    """Yield the tables that a migration has created and no model declares yet. They are treated as shared."""
     state = read_state(connection)
     for schema, name in state.new_tables if state else ():
         if scope.find(schema, name) is None and not isinstance(rule_for(name), Local):

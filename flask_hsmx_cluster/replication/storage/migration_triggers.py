@@ -12,9 +12,9 @@ from typing import Final
 from ..postgres.names import PEER_ROLE
 from .migration_config import MIGRATED, PAUSED_MESSAGE, SESSION_NAME, TICKET_SETTING
 
-#: The advisory lock that the command's sessions share, so that they can be found and ended.
+#: All database sessions of a migration hold this advisory lock, so that they can be found and terminated.
 SESSION_LOCK: Final = 0x48534D58
-#: How long a migration step waits for the peer's state before it is refused, s. The agents exchange that state.
+#: A migration step is refused if the peer's migration state does not arrive within this many seconds.
 PEER_STEPS_TIMEOUT_S: Final = 10
 
 _HELPER: Final = "LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp"
@@ -25,10 +25,10 @@ _CASTS: Final = (
     r"""(::|\mas\s)\s*("[^"]+"|[\w.]+)+(\s+varying|\s+precision)?\s*(\([\d,\s]*\))?(\s*with(out)?\s+time\s+zone)?"""
     r"""(\[\])*|\mcast\M|[()\s"]"""
 )
-#: Matches a cast that follows a possibly lossy cast. A cast to text is harmless for a value that arrives as text.
+#: Matches two casts in a row, which may lose data. A first cast to text is ignored, because it loses nothing.
 _CAST_CHAIN: Final = r"(::|\mas\s)(?!\s*(text|varchar)\s*(\)|::)).*(::|\mas\s)"
 
-# These tables are not a versioned schema step, so that a downgrade stays possible.
+# These tables are created outside the versioned schema migrations, so that a downgrade stays possible.
 FUNCTIONS: Final = rf"""
 -- The migration that the command is running. The term is this gateway's, if it has no unreplicated writes.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.migration (

@@ -20,7 +20,7 @@ from ..postgres.connections import Connection
 from ..postgres.names import PUBLICATIONS, SCHEMA
 
 log = logging.getLogger(__name__)
-# These objects are not a versioned schema step, so that a downgrade stays possible.
+# These objects are created outside the versioned schema migrations, so that a downgrade stays possible.
 _TABLES: Final = b"""
 -- The catalog rows of the cluster's publications as they were created. The member 0 is the publication itself.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
@@ -28,7 +28,7 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_row (
 -- Publications that were put back after a change, until the slot that missed rows is dropped.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.publication_gap (publication name PRIMARY KEY);
 """
-# Every version writes guard() at its start. Only those that keep the record write detoast(), in the same transaction.
+# An older version is detected by its having rewritten the SQL function guard() without detoast().
 _FORGET_AFTER_DOWNGRADE: Final = b"""
 DELETE FROM hsmx_cluster.publication_row WHERE (
     SELECT count(DISTINCT xmin::text) > 1 FROM pg_proc
@@ -41,7 +41,7 @@ SELECT pubname AS publication, member, version FROM pg_publication p, LATERAL (
     UNION ALL SELECT pnnspid, n.xmin FROM pg_publication_namespace n WHERE pnpubid = p.oid) AS part (member, version)
 WHERE pubname = ANY('{{{",".join(PUBLICATIONS)}}}')
 """
-# A dropped table is harmless. The event triggers update the record of a table that a migration publishes again.
+# Selects the publications that differ from their recorded definition, ignoring dropped tables.
 _ALTERED: Final = f"""
 SELECT publication FROM hsmx_cluster.publication_row AS recorded
 FULL JOIN ({_CATALOG_ROWS}) AS present USING (publication, member)
@@ -53,7 +53,7 @@ WHERE CASE
     ELSE true END
 UNION SELECT publication FROM hsmx_cluster.publication_gap
 """
-#: Shared tables and the cluster's own that another publication has with a row filter or a column list.
+#: Selects the replicated tables that a third-party publication includes with a row filter or a column list.
 _RESTRICTED: Final = b"""
 SELECT pubname::text, nspname::text, relname::text, c.oid,
     (SELECT min(attname::text) FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped)
@@ -74,9 +74,9 @@ FROM hsmx_cluster.publication_row JOIN pg_class c ON c.oid = member
 
 
 def install(connection: Connection) -> None:
-    """Create the record of the publications, or empty it if an older version has run since.
+    """Create the tables that record the expected publications, and empty them if an older version ran meanwhile.
 
-    Call this before replacing the functions.
+    Call this before the cluster's SQL functions are replaced, because those reveal which version ran last.
     """
     connection.execute(_TABLES)
     connection.execute(_FORGET_AFTER_DOWNGRADE)
@@ -88,7 +88,7 @@ def find_altered_publications(connection: Connection) -> list[str]:
 
 
 def mark_gaps(connection: Connection) -> None:
-    """Remember the altered publications, before they are recreated in this transaction."""
+    """Record that the altered publications may have missed rows, before this transaction recreates them."""
     connection.execute(f"INSERT INTO hsmx_cluster.publication_gap {_ALTERED} ON CONFLICT DO NOTHING".encode())
 
 
@@ -99,7 +99,7 @@ def record_publications(connection: Connection) -> None:
 
 
 def find_publications_with_gaps(connection: Connection) -> list[str]:
-    """Return the publications whose slot has missed rows."""
+    """Return the publications that may have missed rows while they were altered."""
     return [name for (name,) in connection.execute("SELECT publication FROM hsmx_cluster.publication_gap")]
 
 
@@ -108,7 +108,7 @@ def clear_gaps(connection: Connection) -> None:
 
 
 def read_tables_digest(connection: Connection) -> int:
-    """Return a number that changes with a published table's name, columns, replica identity or triggers."""
+    """Return a hash that changes whenever a published table's name, columns, replica identity or triggers change."""
     return int(connection.execute(_TABLES_DIGEST, prepare=True).fetchall()[0][0])
 
 
@@ -150,5 +150,5 @@ def _refuses_writes(connection: Connection, table: sql.Identifier, oid: int, col
     except InvalidColumnReference:
         return True
     except LockNotAvailable:
-        return False  # the next check decides
+        return False  # The result is unknown, so the next periodic check tries again.
     return False

@@ -18,10 +18,9 @@ STATES = (*ROW_STATES, "")
 #: The fields of a quarantined change that hold column values.
 ValueField = Literal["key", "new_row", "old_row"]
 VALUE_FIELDS: Final[tuple[ValueField, ...]] = get_args(ValueField)
-#: A row's ``note`` is stored and compared, so these texts never change. This note means that the peer changed the row
-#: too.
+#: This note on a change means that the peer changed the same row. It is stored and compared, so never reword it.
 CHANGED_ON_BOTH = "changed on the other gateway, too"
-#: This note means that the row was found by comparison, because the slot was lost.
+#: This note on a change means that it was found by comparing tables, because the replication slot was lost.
 FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
 #: Applied and discarded changes are deleted after this time.
 RETENTION_DAYS = 30
@@ -36,7 +35,7 @@ StateName = Annotated[str, one_of("", *ROW_STATES)]
 
 
 class PageArguments(TypedDict):
-    """A filter as the arguments of a request for a page. Version 0.2.0 refuses the optional ones."""
+    """The request arguments that select a page of quarantined changes. Version 0.2.0 refuses the optional keys."""
 
     state: str
     table: str
@@ -51,7 +50,7 @@ class PageArguments(TypedDict):
 
 
 class Selection(TypedDict):
-    """The changes that a bulk action takes. Versions before 0.3 ignore the optional keys."""
+    """The request arguments that select the changes for a bulk action. Versions before 0.3 ignore the optional keys."""
 
     table: Name
     batch: BatchId
@@ -63,20 +62,21 @@ class Selection(TypedDict):
 
 @dataclass(frozen=True)
 class Filter:
-    """Selects rows; an empty condition matches all. Between processes its fields travel as flat arguments."""
+    """The conditions that select quarantined changes. A field that is empty matches every change."""
 
     node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
     state: str = "kept"
     table: str = ""  #: the table's name, with or without its schema
     batch: str = ""  #: the id of one resync
     ids: Sequence[int] = ()
-    upto: int = 0  #: the newest row that the operator has seen
-    after: int = 0  #: the last row of the previous page
+    upto: int = 0  #: Matches only changes up to this id, the newest that the operator has seen.
+    after: int = 0  #: The id of the last change on the previous page.
     limit: int = 50
-    whole: bool = False  #: for exports: long values, and no counts
-    row: int = 0  #: all changes of the same row as the change with this id
-    transaction: int = 0  #: all changes that were committed with the change with this id
-    grouped: bool = False  #: only the first change of each row, alternating between tables; ``after`` is then an offset
+    whole: bool = False  #: Set for exports, which get longer values and no counts.
+    row: int = 0  #: Matches all changes to the row that the change with this id affects.
+    transaction: int = 0  #: Matches all changes in the same transaction as the change with this id.
+    #: Lists only the first change of each row, alternating between tables. ``after`` is then an offset.
+    grouped: bool = False
     decided: bool = False  #: only applied and discarded changes
 
     def page_arguments(self) -> PageArguments:
@@ -94,7 +94,7 @@ class Filter:
         return arguments
 
     def selection(self) -> Selection:
-        """Return the selection without a state: the action implies it."""
+        """Return the filter as the arguments of a bulk action. The state is omitted, because the action implies it."""
         selection = Selection(table=self.table, batch=self.batch, ids=list(self.ids), upto=self.upto)
         if self.row:
             selection["row"] = self.row

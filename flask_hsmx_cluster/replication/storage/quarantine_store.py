@@ -42,7 +42,7 @@ from ..postgres.pgoutput import (
 from ..postgres.row_sql import Key
 from .quarantine_filter import VALUE_FIELDS, Filter, Operation, State, ValueField, Values
 
-#: Messages that are fetched from the server at once; one may be a row of 1 MB.
+#: The number of replication messages fetched at once. It is small, because one message may hold a row of 1 MB.
 FETCH_MESSAGES: Final = 200
 #: Rows, and bytes in them, that are held in memory before they are written.
 WRITE_ROWS: Final = 5000
@@ -50,10 +50,10 @@ WRITE_BYTES: Final = 16 << 20
 #: Number of rows held in memory while they are listed.
 FETCH_ROWS: Final = 5
 
-#: Identifies a change's transaction, and sorts transactions by their commits. Rows found by comparison have no ``xid``.
+#: The SQL sort key that identifies a change's transaction. A change found by comparing tables counts as its own.
 TRANSACTION: Final = "kept_at, end_lsn, (CASE xid WHEN 0 THEN id + 4294967296 ELSE xid END)"
-# This is not a versioned schema step, so that a downgrade stays possible. A hash index would slow down with each equal
-# key.
+# This upgrade is outside the versioned schema migrations, so that a downgrade stays possible.
+# No hash index is used, because it gets slow when many changes have the same key.
 _UPGRADE: Final = f"""
 ALTER TABLE hsmx_cluster.quarantine ADD COLUMN IF NOT EXISTS decided_at timestamptz;
 DROP INDEX IF EXISTS hsmx_cluster.quarantine_key;
@@ -74,7 +74,7 @@ COPY hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_
 #: Placeholder for rows of a large transaction that are written before its end position is known.
 _UNKNOWN_END: Final = "0/0"
 _SET_END: Final = b"UPDATE hsmx_cluster.quarantine SET end_lsn = %s WHERE batch = %s AND xid = %s AND end_lsn = %s"
-#: Both keys of an update that changed the key have to be replaced.
+#: Records the keys of the rows that the resync must replace. If an update changed a key, both keys are recorded.
 _DIRTY: Final = b"""
 INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name, key)
 SELECT DISTINCT batch, schema_name, table_name, each.key
@@ -110,11 +110,11 @@ class Source:
 
 @dataclass(frozen=True)
 class Slot:
-    """One outgoing slot of this gateway.
+    """A replication slot from which this gateway sends its changes to the peer.
 
-    :param fork_lsn: last position of our WAL that the peer has.
-    :param own_lsn: position of this gateway's last promotion. Earlier local writes are already dealt with. The slot may
-        still contain them, because a crash can move its position back.
+    :param fork_lsn: the last position in this gateway's WAL that the peer has received.
+    :param own_lsn: the WAL position at which this gateway last became active. Earlier writes were already handled, but
+        a crash can move the slot back so that it contains them again.
     """
 
     name: str
@@ -127,7 +127,7 @@ class Slot:
 class QuarantineResult:
     """The result of :func:`quarantine_writes`.
 
-    :param batch: None if nothing was quarantined.
+    :param batch: the id shared by the newly quarantined changes, or None if nothing was quarantined.
     """
 
     batch: UUID | None
@@ -142,7 +142,7 @@ class QuarantinedRow:
     :param key: the row's key; None for TRUNCATE.
     :param new_row: the row after the change; columns that it left as they were may be missing. None for a deletion.
     :param old_row: the row before the change, if known.
-    :param label: what people know the row by; see :class:`.Labels`.
+    :param label: a readable name for the row, such as a voucher code.
     """
 
     id: int
@@ -183,7 +183,7 @@ def build_peek_query(slot: str, upto: str, publications: Sequence[str]) -> sql.C
 class ChangeKeyResolver:
     """Finds the tables and keys of a stream's changes.
 
-    :param tables: as the database of the slot has them.
+    :param tables: the shared tables, as defined in the database that produced the stream.
     """
 
     def __init__(self, tables: Iterable[SharedTable]) -> None:
@@ -192,11 +192,11 @@ class ChangeKeyResolver:
         self._positions: dict[int, tuple[Relation, tuple[int, ...]]] = {}
 
     def table(self, relation: Relation) -> SharedTable | None:
-        """Return a relation's table, which may have been renamed since; None for a partition or what is not shared."""
+        """Return the possibly renamed shared table for a streamed relation, or None for a partition or local table."""
         return self._by_oid.get(relation.id) or self._by_name.get((relation.schema, relation.table))
 
     def touched(self, message: AnyMessage) -> Iterator[tuple[Name, Key | None]]:
-        """Yield the table and key of each row that a change touches; None: all rows of the table."""
+        """Yield the table and the key of each row that a change affects. A key of None means all rows of the table."""
         if isinstance(message, Truncate):
             for emptied in filter(None, map(self.table, message.relations)):
                 yield (emptied.schema, emptied.name), None
@@ -248,8 +248,8 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
     batch = uuid4()
     with translate_errors(Sentence("The quarantine cannot be written")), ExitStack() as stack:
         own.execute("SET synchronous_commit = local")
-        # Without an upper bound, a slot is read up to the flush position. If that is inside a record, PostgreSQL
-        # waits for the rest, which may take many seconds on an idle server.
+        # The slot is read only up to the end of a freshly flushed WAL record.
+        # Otherwise PostgreSQL may wait many seconds on an idle server for the rest of a partly flushed record.
         upto = str(fetch_one(own, _FLUSH))
         stack.enter_context(own.transaction())
         cursors = stack.enter_context(ExitStack())
@@ -273,7 +273,7 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
 def clear_base_rows(own: Connection, batch: UUID, changed: Iterable[tuple[SharedTable, Key | None]]) -> None:
     """Clear the old rows of changes found by comparison, so that reapplying them is reported as a conflict.
 
-    :param changed: the rows that the peer has changed since the fork; None stands for all of a table.
+    :param changed: the rows that the peer changed after the gateways diverged. A key of None means the whole table.
     """
     own.execute("CREATE TEMP TABLE hsmx_changed (schema_name text, table_name text, key jsonb) ON COMMIT DROP")
     with own.cursor() as cursor, cursor.copy("COPY pg_temp.hsmx_changed FROM STDIN") as copy:
@@ -299,7 +299,7 @@ class _Writer:
         self._written_early = False
 
     def write_stream(self, stream: Iterable[bytes], fork: int, own: int) -> None:
-        """Read whole transactions, and quarantine those after both the fork and this gateway's last promotion."""
+        """Quarantine the transactions that the peer lacks and that were made since this gateway became active."""
         begin: Begin | None = None
         wanted = False
         first = 0
@@ -307,8 +307,8 @@ class _Writer:
             if isinstance(message, Begin):
                 begin = message
                 first = len(self._buffered)
-                # The start of the commit record decides, because it is known first. The decision is checked at the
-                # commit.
+                # The decision uses the commit record's start position, because its end is not known yet.
+                # The decision is verified when the commit message arrives.
                 wanted = begin.final_lsn >= max(fork, own) and (begin.xid, begin.committed_at) not in self._known
             elif isinstance(message, Origin):
                 wanted = False
@@ -371,10 +371,7 @@ class _Writer:
 def _to_json_values(
     change: Change, relation: Relation, key: tuple[str, ...] | None
 ) -> tuple[Operation, *tuple[Any, ...]]:
-    """Return the operation and, as JSON, the row's key, the row afterwards and before.
-
-    The key is the one that the row had before the change.
-    """
+    """Return a change's operation, and the row's former key, new values and old values as JSON."""
     if isinstance(change, Truncate):
         return "truncate", None, None, None
     whole = relation.identity == "f"
@@ -395,9 +392,9 @@ def _values_by_column(relation: Relation, row: Row) -> Values:
 
 
 def stream_rows(own: Connection, only: Filter, max_length: int) -> Generator[QuarantinedRow, None, None]:
-    """Yield rows in the order in which the changes were made, few at a time.
+    """Yield quarantined changes in the order in which they were made, fetching only a few at a time.
 
-    :param max_length: characters of each value.
+    :param max_length: each value is truncated to this many characters.
     """
     condition, parameters = build_condition(only)
     columns = _select_columns(max_length)
@@ -412,8 +409,8 @@ def stream_rows(own: Connection, only: Filter, max_length: int) -> Generator[Qua
 class RowChangeGroup:
     """The quarantined changes of one row.
 
-    :param first: the id of the first one.
-    :param rows: how many rows of its table have changes.
+    :param first: the id of the row's first change.
+    :param rows: the number of changed rows in the same table.
     """
 
     first: int
@@ -439,7 +436,7 @@ def count_rows(own: Connection, only: Filter) -> int:
 def count_waiting(own: Connection) -> int:
     """Return how many rows await an operator's decision."""
     query = f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE state = 'kept' AND schema_name <> '{SCHEMA}'"
-    return int(fetch_one(own, query))  # matches the partial index
+    return int(fetch_one(own, query))  # The query's condition matches a partial index, so it is fast.
 
 
 def read_newest_id(own: Connection) -> int:
@@ -448,9 +445,9 @@ def read_newest_id(own: Connection) -> int:
 
 
 def read_row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
-    """Return one row.
+    """Return one quarantined change, or None if there is no change with this id.
 
-    :param max_length: characters of each value; None: all of them.
+    :param max_length: each value is truncated to this many characters. With None, values are complete.
     """
     columns = _COLUMNS if max_length is None else _select_columns(max_length)
     query = f"SELECT {columns} FROM hsmx_cluster.quarantine WHERE id = %s"
@@ -473,7 +470,7 @@ def read_value_part(
 
 
 def read_last_values(own: Connection, table: Name, key: Values, max_length: int) -> Values | None:
-    """Return a row's values after its last change that has values. A deletion may have none."""
+    """Return the most recent values that the quarantine holds for a row, skipping changes without new values."""
     query = f"""SELECT {_TRUNCATED_VALUES.format("new_row", max_length)} FROM hsmx_cluster.quarantine
 WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
 ORDER BY id + 0 DESC LIMIT 1"""

@@ -11,8 +11,8 @@ from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from . import event_triggers, long_values, migration_triggers, publication_checks, quarantine_store, seeding
 
-# The text of a released step is frozen, comments included. They call throttling "brake", and one run of the server a
-# "life".
+# The SQL of a released schema migration must never change, not even its comments.
+# In that SQL, "brake" means throttling, and "life" means one run of the PostgreSQL server.
 _TABLES = """
 CREATE SCHEMA hsmx_cluster;
 GRANT USAGE ON SCHEMA hsmx_cluster TO PUBLIC;
@@ -128,41 +128,42 @@ CREATE UNLOGGED SEQUENCE hsmx_cluster.brake_ms MINVALUE 0;
 CREATE UNLOGGED SEQUENCE hsmx_cluster.brake_until_cs MINVALUE 0;
 """
 
-#: The server's start time. A lease must end with the server: unlogged data survives a clean restart, while boot time
-#: may start again from 0.
+#: The PostgreSQL server's start time, which ties a write lease to one run of the server.
+#: Without it a lease could outlast a reboot, because unlogged data survives while the boot clock restarts at 0.
 SERVER_RUN_SQL = """(pg_catalog.date_part('epoch', pg_catalog.pg_postmaster_start_time())
         OPERATOR(pg_catalog.*) 1000000::pg_catalog.float8)::pg_catalog.int8"""
 _UNTIL_CS = "pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_until_cs'::pg_catalog.regclass)"
-# These expressions run on every write, so they are inlined. All names are qualified, because a SET search_path costs 5
-# us a call and also slows the client's next statement.
+# The following SQL expressions are inlined, because they run on every write.
+# All names are schema-qualified, because SET search_path costs 5 microseconds per call and slows the next statement.
 _GRANTED = f"""{_UNTIL_CS} OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _UNHINDERED = """pg_catalog.pg_sequence_last_value('hsmx_cluster.unhindered'::pg_catalog.regclass)
         OPERATOR(pg_catalog.>) 0::pg_catalog.int8"""
 _SAME_SERVER = f"""pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_server'::pg_catalog.regclass)
         OPERATOR(pg_catalog.=) {SERVER_RUN_SQL}"""
-# Boot time in 1/100 s: a wall-clock step must not extend a lease (hard case ``database_lease``). Reading it costs a
-# commit about 20 us.
+# Reads the boot clock in hundredths of a second, which costs a commit about 20 microseconds.
+# The wall clock is not used, because setting it back would extend a write lease (hard case ``database_lease``).
 _BOOT_CS = """pg_catalog.replace(pg_catalog.split_part(pg_catalog.pg_read_file('/proc/uptime', 0, 32), ' ', 1), '.', '')
         ::pg_catalog.int8"""
 
 
 _WALL_US = """pg_catalog.date_part('epoch', pg_catalog.clock_timestamp())
         OPERATOR(pg_catalog.*) 1000000::pg_catalog.float8"""
-# A commit therefore reuses another commit's reading if more than 250 ms of the lease were left and the reading is at
-# most 10 ms old by the wall clock (the resolution of boot time). This only fails if, after 240 ms or more without a
-# commit or restart, the wall clock is set back by exactly the elapsed time, to within 10 ms. Any change of the lease
-# clears the reading (:mod:`..failover.write_fence`). A concurrent reading lasts at most 10 ms, and never outlives a
-# revocation.
-# Each function call here costs 0.1 % of a small transaction.
+# To save time, a commit reuses an earlier commit's boot clock reading if that is at most 10 ms old by the wall clock.
+# A reading is reused only if more than 250 ms of the write lease were left when it was taken.
+# Reuse is wrong only if the wall clock is set back by exactly the length of an idle period of 240 ms or more.
+# Any change of the write lease clears the stored reading (see :mod:`..failover.write_fence`).
+# A reading stored concurrently with such a change lasts at most 10 ms, and never outlives the lease's revocation.
+# Each function call in this expression adds 0.1 % to the time of a small transaction.
 _JUST_SEEN = f"""{_UNHINDERED} AND pg_catalog.abs({_WALL_US}
         OPERATOR(pg_catalog.-)
         pg_catalog.pg_sequence_last_value('hsmx_cluster.lease_seen'::pg_catalog.regclass)::pg_catalog.float8)
         OPERATOR(pg_catalog.<=) 5000::pg_catalog.float8"""
-# A variable records that the transaction has inserted its commit_check row. Rolling back a savepoint undoes both. A
-# writer could set the variable itself, and would then only be checked per statement.
+# This setting records that the transaction has already inserted its ``commit_check`` row.
+# Rolling back to a savepoint undoes both the setting and the row.
+# A client that sets it directly skips the lease check at commit, but is still checked on each statement.
 _TO_BE_CHECKED = "pg_catalog.current_setting('hsmx_cluster.to_be_checked', true) OPERATOR(pg_catalog.=) 'yes'"
 _WAITS = "pg_catalog.current_setting('synchronous_commit') OPERATOR(pg_catalog.=) 'on'"
-#: The usual spellings of a commit. No client function is running during these.
+#: The usual spellings of a COMMIT statement. While one of them runs, no function of the client is running.
 _COMMITS = "ARRAY['COMMIT', 'COMMIT;', 'commit', 'commit;', 'END', 'END;', 'end', 'end;']"
 # Matches PREPARE TRANSACTION, even with comments between the words.
 _PREPARES = r"(^|;|\*/|\n)\s*prepare(\s|/\*.*\*/|--[^\n]*\n)+transaction\M"
@@ -403,14 +404,14 @@ GRANT SELECT ON SEQUENCE hsmx_cluster.lease_until_cs, hsmx_cluster.lease_server,
     hsmx_cluster.unhindered TO PUBLIC;
 """
 
-#: Schema migrations, starting with its creation. Never change a released step.
+#: The migrations of the cluster's schema. The first one creates it. Never change a released migration.
 STEPS: tuple[str, ...] = (_TABLES, _THROTTLE)
 
 _OWNERS = b"""
 SELECT 'pg_database_owner' UNION SELECT rolname FROM pg_publication p JOIN pg_publication_rel ON prpubid = p.oid
 JOIN pg_class c ON c.oid = prrelid JOIN pg_roles r ON r.oid = relowner WHERE pubname = ANY(%s) AND NOT rolsuper
 """
-# This is not a versioned step, so that a downgrade stays possible.
+# This SQL runs outside the versioned schema migrations, so that a downgrade stays possible.
 _PAUSED = """
 -- Subscriptions that were disabled while this gateway followed, and the term of its last promotion before that.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.paused (name name PRIMARY KEY, subscription oid NOT NULL, term bigint NOT NULL)
@@ -422,10 +423,12 @@ CREATE CONSTRAINT TRIGGER at_commit AFTER INSERT ON hsmx_cluster.commit_check
 
 
 def install(connection: Connection, node_id: str, peer_id: str) -> None:
-    """Create or migrate the schema, and record both node ids. A new ``node_id`` clears ``joined_system``.
+    """Create or upgrade the cluster's database schema, and record both node ids.
 
-    :param node_id: this gateway, 32 hex digits.
-    :param peer_id: the peer, or "".
+    If ``node_id`` has changed, the column ``joined_system`` is cleared.
+
+    :param node_id: this gateway's node id, as 32 hex digits.
+    :param peer_id: the peer's node id, or "" if there is no peer.
     :raises DatabaseFailure: the schema is from a newer version, or PostgreSQL refuses.
     """
     with translate_errors(Sentence("The cluster's tables cannot be created")), connection.transaction():
@@ -468,7 +471,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
 
 
 def grant_read_to_owners(connection: Connection) -> None:
-    """Let the owners of the database and of its shared tables read our schemas: their ``pg_dump`` reads all tables."""
+    """Let the database's and the shared tables' owners read the cluster's schemas, so that their ``pg_dump`` works."""
     readers = join_identifiers(name for (name,) in connection.execute(_OWNERS, (list(PUBLICATIONS),)))
     ours = connection.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster($|_aside)'").fetchall()
     for right in ("USAGE ON", "SELECT ON ALL TABLES IN", "SELECT ON ALL SEQUENCES IN"):

@@ -14,13 +14,14 @@ from typing import Final
 
 from ..postgres.connections import Connection
 
-#: Matches the statements that are provisionally admitted. A false match only delays the refusal until the commit.
+#: Matches conditional inserts, which the write fence lets start. A false match only delays the refusal until commit.
 _CONDITIONAL: Final = r"\minsert\s+into\M.*\m(conflict|where|except)\M|\mmerge\s+into\M"
-#: Matches an UPDATE or a DELETE up to any word of its condition. It is admitted, too, if that names columns, but no
-#: key. Programs use ``WHERE false`` to ask whether they may write.
+#: Matches an UPDATE or a DELETE up to any word in its WHERE clause.
+#: The write fence also lets such a statement start if its condition names columns, but no key column.
+#: A column is required, because programs use ``WHERE false`` to test whether they may write.
 _SEARCHING: Final = r"\m(update\M.*\mset|delete\s+from)\M.*\mwhere\M(.*\W)?"
 
-# The table is not a versioned schema step, so that a downgrade stays possible.
+# This table is created outside the versioned schema migrations, so that a downgrade stays possible.
 _OBJECTS: Final = f"""
 -- A row exists only to queue the check at the commit.
 CREATE UNLOGGED TABLE IF NOT EXISTS hsmx_cluster.seeding_check (name text, relations oid[], changes bigint);
